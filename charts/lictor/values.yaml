@@ -12,8 +12,8 @@ global:
   # Default for every `enabled` value that is set to "-". If this is false, enable each component that you need.
   enabled: true
   # With "strict", the label lictor.dev/connect-inject alone protects a namespace: its pods use the transparent proxy and
-  # have qualified names. This turns on connectInject.transparentProxy.defaultEnabled, global.enableConsulNamespaces and
-  # server.identifyCallers.
+  # have qualified names. This turns on connectInject.transparentProxy.defaultEnabled, global.enableConsulNamespaces,
+  # server.identifyCallers and server.caBackup.
   # @schema [consul, strict]
   profile: consul
   # Prefix of all object names, at most 45 characters. If empty, the release name is used. Changing the prefix creates a
@@ -156,6 +156,10 @@ server:
   # is on only with the strict profile. See docs/kubernetes/adopt.md.
   # @schema [true, false, null]
   identifyCallers: null
+  # Keeps a copy of the mesh CA, with its signing key, in the Secret FULLNAME-ca-backup. Calls then continue if all
+  # servers lose their volumes. If null, this is on only with the strict profile. See docs/kubernetes/rebuild.md.
+  # @schema [true, false, null]
+  caBackup: null
   # Size of each server's volume; see docs/operations/sizing.md. To change it after installation, follow
   # docs/kubernetes/upgrade.md.
   # @schema quantity

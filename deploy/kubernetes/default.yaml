@@ -4188,7 +4188,9 @@ metadata:
     helm.sh/chart: lictor-0.1.0
 rules:
   # The leader watches the ConfigMap. Server-side apply recreates it if it was deleted.
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, list, patch, watch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, get, list, patch, watch]}
+  # A starting server detects lost or older data.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-checkpoint], verbs: [get]}
   # A terminating server detects a scale-down. A single server has this rule too, because a rollback to one server
   # replaces this Role before the other servers terminate.
   - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [lictor-server], verbs: [get]}

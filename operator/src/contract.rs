@@ -195,6 +195,3 @@ pub const META_REVISION: &str = "k8s-revision";
 /// Finalizer that older releases set on ServiceIntentions. Consul on Kubernetes sets it on all
 /// kinds.
 pub const FORMER_FINALIZER: &str = "finalizers.consul.hashicorp.com";
-/// Config entry metadata key that names the servers' datacenter. It is written with the
-/// `consul.hashicorp.com/` prefix.
-pub const META_SOURCE_DATACENTER: &str = "source-datacenter";

@@ -20,7 +20,7 @@ use lictor_api::{
         catalog::{Node, NodeService, ServiceKind},
         health::{CheckStatus, HealthCheck, HealthCheckDefinition},
         kubernetes::{EndpointProxy, PodSettings, is_identity_only},
-        rebuild::{self, HEARTBEAT_CHECK, REBUILDING_NOTE},
+        rebuild::{self, HEARTBEAT_CHECK, INSTALLING_NOTE, REBUILDING_NOTE},
         txn::{CheckTxnOp, NodeTxnOp, ServiceTxnOp, TxnOp},
     },
 };
@@ -337,8 +337,9 @@ pub fn heartbeat(
 }
 
 /// Returns the operations that make the servers withhold updates until the next [`heartbeat`].
-pub fn rebuild_marker(cluster: &str, progress: String) -> [TxnOp; 2] {
-    set_heartbeat_check(cluster, CheckStatus::Warning, REBUILDING_NOTE.to_owned(), progress)
+pub fn rebuild_marker(cluster: &str, progress: String, has_lost_state: bool) -> [TxnOp; 2] {
+    let note = if has_lost_state { REBUILDING_NOTE } else { INSTALLING_NOTE };
+    set_heartbeat_check(cluster, CheckStatus::Warning, note.to_owned(), progress)
 }
 
 fn set_heartbeat_check(

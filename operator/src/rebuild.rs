@@ -77,6 +77,10 @@ impl Progress {
         })
     }
 
+    pub fn has_lost_state(&self) -> bool {
+        self.0.borrow().has_lost_state
+    }
+
     pub fn is_done(&self) -> bool {
         self.0.borrow().stage == Stage::Done
     }

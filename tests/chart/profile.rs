@@ -58,3 +58,19 @@ fn callers_are_identified_with_the_profile_or_on_request() {
         assert_eq!(render.contains("enableConsulNamespaces=false is ignored"), is_noted);
     }
 }
+
+#[test]
+#[ignore = "needs helm"]
+fn ca_is_backed_up_with_the_profile_or_on_request() {
+    let helm = helm();
+    for (settings, expected) in [
+        (&[][..], false),
+        (&[STRICT], true),
+        (&[STRICT, "server.caBackup=false"], false),
+        (&["server.caBackup=true"], true),
+    ] {
+        let render = render_chart(&helm, settings);
+        let effects = ["ca_backup_secret", "-ca-backup], verbs", "-ca-backup\n  namespace"];
+        assert_eq!(effects.map(|it| render.contains(it)), [expected; 3], "{settings:?}");
+    }
+}

@@ -83,7 +83,8 @@ fn assert_permissions(set: &str, component: &str, expect: &[&str]) {
 #[ignore = "needs helm"]
 fn operator_has_exactly_required_permissions() {
     let always = [
-        "configmaps lictor-roots: create list patch watch",
+        "configmaps lictor-checkpoint: get",
+        "configmaps lictor-roots: create get list patch watch",
         "endpointslices: list watch",
         "events: create",
         "leases: create",
@@ -115,7 +116,7 @@ fn operator_has_exactly_required_permissions() {
         lines.extend(kinds.map(|kind| format!("{kind}/status: patch")));
         lines.extend([
             format!("configmaps {fullname}-injection-history: get patch"),
-            format!("configmaps {fullname}-checkpoint: get patch"),
+            "configmaps lictor-checkpoint: get patch".to_owned(),
             format!("leases {fullname}-operator: get update"),
             format!("secrets {fullname}-operator-webhook-ca: create get list patch update watch"),
             format!("secrets {fullname}-server-keys: create get patch"),
@@ -213,7 +214,8 @@ fn cleanup_permissions_survive_uninstall() {
 #[ignore = "needs helm"]
 fn servers_have_exactly_required_permissions() {
     let one = [
-        "configmaps lictor-roots: create list patch watch",
+        "configmaps lictor-checkpoint: get",
+        "configmaps lictor-roots: create get list patch watch",
         "statefulsets/scale lictor-server: get",
         "tokenreviews: create",
     ];

@@ -16,6 +16,7 @@ mod exclusions;
 mod fixed_seeds;
 mod model;
 mod operations;
+mod operator;
 mod reaction;
 mod registration;
 mod run;

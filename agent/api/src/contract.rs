@@ -56,6 +56,8 @@ pub const META_K8S_SERVICE_NAME: &str = "k8s-service-name";
 /// Meta key for the name of the Kubernetes cluster that owns a service instance, an agentless node
 /// or a config entry. An operator does not modify entries of other clusters.
 pub const META_K8S_CLUSTER: &str = "k8s-cluster";
+/// Config entry meta key for the datacenter of the operator that manages the entry.
+pub const META_SOURCE_DATACENTER: &str = "consul.hashicorp.com/source-datacenter";
 /// Config entry meta key for the custom resource that defines the entry, as `namespace/name`.
 pub const META_K8S_RESOURCE: &str = "k8s-resource";
 /// Meta key of intentions from a namespace without qualified names. Lists the wildcard and

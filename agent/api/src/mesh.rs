@@ -27,6 +27,10 @@ impl std::fmt::Debug for v1::InlineKeyPair {
     }
 }
 
+/// Response metadata of `Watch`: the ID of the servers' cluster. The indexes of two clusters are not
+/// comparable.
+pub const CLUSTER_ID: &str = "x-lictor-cluster-id";
+
 /// The TLS 1.2 cipher suites that gateways support, by their OpenSSL names.
 pub const GATEWAY_CIPHER_SUITES: [&str; 6] = [
     "ECDHE-ECDSA-AES128-GCM-SHA256",

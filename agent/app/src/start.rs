@@ -47,6 +47,7 @@ use lictor_server::{
         install_crypto_provider,
         server_tls::ListenerTls,
     },
+    rebuild::RebuildMonitor,
     remote_services::RemoteServices,
     replication::{Progress, Secondary},
     tokens::InitialTokens,
@@ -199,17 +200,14 @@ impl Running {
         let primary = Primary::new(&config, forwarder.clone(), store.clone()).map(Arc::new);
         let acl =
             Arc::new(build_acl_resolver(&config, &store, &forwarder, primary.clone(), &tasks));
-        let (role, views) = match config.server {
-            true => {
-                let remote = build_remote_services(&store, &acl, &forwarder, &pools, &tasks);
-                let role =
-                    start_server(&config, &node_id, &store, &peers, &cluster, remote).await?;
-                (Some(with_secondary(role, &config, primary, &acl)), None)
-            }
-            false => {
-                let own = View::node(&local.node().name);
-                (None, Some(start_catalog_views(&config, own, &store, &forwarder, &acl, &tasks)))
-            }
+        let (role, views) = if config.server {
+            let remote = build_remote_services(&store, &acl, &forwarder, &pools, &tasks);
+            let outside = (remote, kubernetes.clone());
+            let role = start_server(&config, &node_id, &store, &peers, &cluster, outside).await?;
+            (Some(with_secondary(role, &config, primary, &acl)), None)
+        } else {
+            let own = View::node(&local.node().name);
+            (None, Some(start_catalog_views(&config, own, &store, &forwarder, &acl, &tasks)))
         };
         let (requests, received) = mpsc::channel(16);
         let agent = Arc::new(Agent {
@@ -342,7 +340,7 @@ async fn start_server(
     store: &Arc<Store>,
     peers: &PeerDirectory,
     cluster: &DedicatedRuntime,
-    remote_services: Arc<RemoteServices>,
+    (remote_services, kubernetes): (Arc<RemoteServices>, Option<Arc<Kubernetes>>),
 ) -> Result<ServerRole, StartError> {
     let encryption = load_ca_key_encryption(config)?;
     let initial_tokens = match config.is_secondary_server() && config.acl.replicates_tokens {
@@ -374,6 +372,7 @@ async fn start_server(
         .with_primary_datacenter(
             config.is_secondary_server().then(|| config.primary_datacenter.clone()),
         )
+        .with_kubernetes(kubernetes)
         .with_configured_vault(config.connect.ca.vault.clone());
     let authority = Arc::new(authority.with_key_encryption(encryption));
     let replication = Arc::new(Progress::default());
@@ -383,6 +382,7 @@ async fn start_server(
         authority,
         compile_cache: Arc::new(CompileCache::new(rand::random())),
         remote_services,
+        rebuild: Arc::new(RebuildMonitor::new(config.kubernetes.is_some())),
         initial_tokens,
         replication,
         secondary: None,

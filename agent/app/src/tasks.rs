@@ -191,6 +191,16 @@ impl BackgroundTasks {
     pub(super) fn start_mesh_tasks(&self, role: &ServerRole) {
         let agent = &self.agent;
         let config = agent.config.load_full();
+        if let Some(kubernetes) = agent.kubernetes.clone() {
+            let parts =
+                (role.rebuild.clone(), role.server.clone(), role.authority.clone(), config.clone());
+            // Safe to restart after a panic: the task reads the checkpoint again.
+            self.tasks.restart_until_shutdown("kubernetes.rebuild", move || {
+                let ((monitor, server, ca, config), kubernetes) =
+                    (parts.clone(), kubernetes.clone());
+                async move { monitor.run(&kubernetes, &server, &ca, &config.datacenter).await }
+            });
+        }
         if !config.connect.enabled {
             return;
         }

@@ -9,6 +9,7 @@
 //! See the Kubernetes documentation on TokenReview v1 and "Bound service account tokens".
 
 mod api_server;
+mod ca_backup;
 mod claims;
 mod config_map;
 mod identity;

@@ -344,6 +344,8 @@ pub struct Kubernetes {
     pub roots_config_map: String,
     /// `key: kubernetes.identify_callers`
     pub identifies_callers: bool,
+    /// `key: kubernetes.ca_backup_secret`
+    pub ca_backup_secret: Option<String>,
     /// `namespace/name` of the operator's ServiceAccount. `key: kubernetes.operator_service_account`
     pub operator_service_account: String,
     /// API server settings for servers outside the cluster. `None` uses the in-cluster settings.

@@ -18,6 +18,7 @@ pub mod config_entry;
 pub mod coordinate;
 mod folded;
 pub mod gateway_record;
+pub mod heartbeat;
 pub mod kv;
 pub mod observed_calls;
 pub mod prepared_query;

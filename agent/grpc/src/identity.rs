@@ -23,6 +23,7 @@ use lictor_core::{
 use lictor_http::Peer;
 use lictor_node::Agent;
 use lictor_runtime::log_throttle::LogThrottle;
+use lictor_server::rebuild::StartupCheck;
 use tonic::{Status, metadata::MetadataMap};
 
 use super::registration::PodRegistrations;
@@ -53,7 +54,7 @@ impl Requester {
 ///
 /// # Errors
 /// UNAUTHENTICATED if a required token is missing or invalid. UNAVAILABLE if Kubernetes cannot
-/// review the token right now.
+/// review the token right now, or if this server's data may be older than a pod's configuration.
 pub(super) async fn identify(
     agent: &Agent,
     metadata: &MetadataMap,
@@ -80,7 +81,10 @@ pub(super) async fn identify(
     };
     match kubernetes.identify(token).await {
         Ok(identity) => match identity.pod.clone() {
-            Some(pod) => Ok(Requester::Pod { identity, pod }),
+            Some(pod) => match agent.wait_for_startup_check(StartupCheck::Done).await {
+                Ok(()) => Ok(Requester::Pod { identity, pod }),
+                Err(error) => Err(Status::unavailable(error.to_string())),
+            },
             None => Err(Status::unauthenticated("the token is not bound to a pod")),
         },
         Err(KubernetesError::Refused(refusal)) => Err(Status::unauthenticated(refusal.to_string())),

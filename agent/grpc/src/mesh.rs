@@ -52,6 +52,10 @@ impl Mesh {
         Self { admission: Admission::new(agent.clone()), agent, shutdown }
     }
 
+    pub(super) fn cluster_id(&self) -> Arc<str> {
+        self.agent.store.snapshot().cluster.id.clone()
+    }
+
     pub(super) fn handle_sign(
         &self,
         request: Request<SignRequest>,

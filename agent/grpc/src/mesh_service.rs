@@ -94,7 +94,14 @@ async fn serve_watch(
         Err(status) => return Ok(status.into_http()),
     };
     Ok(match mesh.handle_watch(request).await {
-        Ok(updates) => stream_response(updates.into_inner().map_ok(|update| update.0).boxed()),
+        Ok(updates) => {
+            let mut response =
+                stream_response(updates.into_inner().map_ok(|update| update.0).boxed());
+            if let Ok(id) = mesh.cluster_id().parse() {
+                response.headers_mut().insert(lictor_api::mesh::CLUSTER_ID, id);
+            }
+            response
+        }
         Err(status) => status.into_http(),
     })
 }

@@ -14,7 +14,6 @@ use lictor_api::{
 };
 use lictor_cluster::acl;
 use lictor_core::state::{ConfigEntries, State, Topic, WatchSet, acl::SecretHash, view::View};
-use lictor_mesh::rebuild;
 use lictor_node::Agent;
 use lictor_runtime::{
     accept::{ConnectionLimiter, Slot},
@@ -255,7 +254,7 @@ impl EntryStream {
             Err(_) => current_state(&self.agent, &self.server, Consistency::Default).await?,
         };
         authorize(&self.agent, &state, &self.token)?;
-        if let Some(cluster) = rebuild::awaited_cluster(&state) {
+        if let Some(cluster) = self.agent.awaited_cluster(&state, &mut WatchSet::default()) {
             return Err(Status::unavailable(format!(
                 "the operator of cluster {cluster} has not rebuilt the primary's restored state yet"
             )));

@@ -96,8 +96,15 @@ impl Target {
     }
 
     /// A restored state can lack the pod, or have it under an earlier name of its cluster.
-    pub(super) fn awaits_rebuild(&self, state: &State, topics: &mut WatchSet) -> bool {
-        let Self::Pod { identity, pod, registration, .. } = self else { return false };
+    pub(super) fn awaits_rebuild(
+        &self,
+        agent: &Agent,
+        state: &State,
+        topics: &mut WatchSet,
+    ) -> bool {
+        let Self::Pod { identity, pod, registration, .. } = self else {
+            return agent.awaited_cluster(state, topics).is_some();
+        };
         rebuild::holds_pod(state, topics, registration)
             || PodRegistrations::new(identity, pod).awaits_rebuild(state, topics)
     }
@@ -181,7 +188,8 @@ impl From<SubjectError> for Status {
 ///
 /// # Errors
 /// The status of a [`SubjectError`], INVALID_ARGUMENT for an invalid service name, UNAVAILABLE if
-/// the pod is not registered yet, or PERMISSION_DENIED if the token does not allow the service.
+/// the pod is not registered yet or during a rebuild, or PERMISSION_DENIED if the token does not
+/// allow the service.
 pub(super) async fn find(
     agent: &Agent,
     requester: &Requester,
@@ -207,6 +215,10 @@ pub(super) async fn find(
         },
     };
     identity::authorize(agent, requester, target.subject().service())?;
+    agent
+        .wait_for_complete_state()
+        .await
+        .map_err(|error| Status::unavailable(error.to_string()))?;
     Ok(target)
 }
 

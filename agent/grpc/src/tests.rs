@@ -4,6 +4,7 @@ mod access;
 mod gateway;
 mod limits;
 mod policy;
+mod rebuild;
 mod rights;
 mod traffic;
 mod xds;

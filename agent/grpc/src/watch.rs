@@ -209,8 +209,8 @@ impl Watch {
         let (mut config_topics, mut upstream_topics) = <(WatchSet, WatchSet)>::default();
         let intentions = agent.require_intentions(state);
         intentions.map_err(|missing| Status::unavailable(missing.to_string()))?;
-        // The stream stays open, because the pod may not trust the CA of a restored snapshot yet.
-        if self.target.awaits_rebuild(state, &mut config_topics) {
+        // The stream stays open, because a pod may not trust the CA of a restored snapshot yet.
+        if self.target.awaits_rebuild(agent, state, &mut config_topics) {
             self.config_inputs.follow(config_topics, state);
             return Ok(None);
         }

@@ -212,10 +212,12 @@ async fn handle_or_forward(
     }
     check_request_limits(agent, route, request.method())?;
     // A forwarded request can have the position of another datacenter.
-    if let Some(server) = agent.server().filter(|_| !request.peer.is_forwarded())
+    if agent.server().is_some()
+        && !request.peer.is_forwarded()
         && let Some(position) = request.param(POSITION_PARAMETER)
     {
-        Box::pin(crate::endpoints::rebuild::check_position(server, position)).await?;
+        let context = Context::identify(agent, &request).await?;
+        Box::pin(crate::endpoints::rebuild::check_position(context, position)).await?;
     }
     if route.writes_to_primary
         && agent.secondary().is_some()

@@ -52,7 +52,7 @@ use lictor_filter::FilterError;
 use lictor_local::RegistrationError;
 use lictor_membership::{KeyringError, SendError};
 use lictor_mesh::{intention::InvalidIntention, qualification::QualificationError};
-use lictor_node::{MissingIntentions, events::FireError};
+use lictor_node::{IncompleteState, MissingIntentions, events::FireError};
 use lictor_server::{
     ServerError, archive::ArchiveError, ca::CaError, replication::ReplicationError,
 };
@@ -150,6 +150,8 @@ errors! {
     );
     /// A new secondary datacenter cannot decide about traffic yet.
     MissingIntentions(#[from] MissingIntentions) = SERVICE_UNAVAILABLE("{0}");
+    /// The state may lack intentions from Kubernetes.
+    IncompleteState(#[from] IncompleteState) = SERVICE_UNAVAILABLE("{0}");
     /// A review of the primary's config entries, or the switch to them, failed.
     Replication(#[from] ReplicationError) = SERVICE_UNAVAILABLE(fmt = wrapped::fmt_replication_error);
     /// The request needs a secondary datacenter.

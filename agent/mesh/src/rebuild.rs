@@ -1,23 +1,20 @@
 //! The servers' part in a rebuild of their state from Kubernetes.
 //!
-//! INVARIANT: a pod gets no configuration and no certificate from a state that its operator has not
-//! completed. Such a state can lack a deny intention.
+//! INVARIANT: a proxy gets no configuration from a lost or restored state until all operators have
+//! completed it, because that state can lack a deny intention. No timeout ends the wait.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_api::{
-    contract::{META_K8S_CLUSTER, META_SYNTHETIC_NODE},
+    contract::META_K8S_CLUSTER,
     namespace::wildcard,
     types::{
         catalog::NodeService,
         claim::{Claim, ClaimChanges, ClaimedBy},
-        health::{CheckStatus, HealthCheck},
+        health::HealthCheck,
         rebuild::{
-            HEARTBEAT_CHECK, NameOwners, REBUILDING_NOTE, RebuildState, StatePosition,
-            heartbeat_node, synced_note,
+            AWAITING_NOTE, HEARTBEAT_CHECK, INSTALLING_NOTE, NameOwners, ONLY_IN_SNAPSHOT_NOTE,
+            REBUILDING_NOTE, RebuildState, StatePosition, synced_note,
         },
     },
 };
@@ -39,29 +36,27 @@ fn restored_at(state: &State) -> u64 {
 
 /// Returns the state of each Kubernetes cluster that has a heartbeat check.
 pub fn clusters(state: &State) -> BTreeMap<String, RebuildState> {
-    heartbeats(state).map(|(name, check)| (name.to_owned(), cluster_state(state, check))).collect()
+    state.heartbeats().map(|it| (it.cluster.to_owned(), cluster_state(state, it.check))).collect()
 }
 
-/// Returns a cluster whose config entries may be missing from a restored state. A cluster whose
-/// heartbeat has expired may no longer exist, so only its own pods wait for it.
-pub fn awaited_cluster(state: &State) -> Option<&str> {
-    let is_awaited = |check: &HealthCheck| {
-        check.create_index < restored_at(state)
-            && check.status != CheckStatus::Critical
-            && cluster_state(state, check) != RebuildState::Synced
-    };
-    heartbeats(state).find_map(|(name, check)| is_awaited(check).then_some(name))
+/// Returns a cluster for which all proxies must wait. `topics` then watches for its progress.
+pub fn awaited_cluster<'a>(state: &'a State, topics: &mut WatchSet) -> Option<&'a str> {
+    find_awaited(state, topics, None)
 }
 
-/// Returns whether a registered pod must wait for a rebuild. If so, `topics` watches for its end.
+/// Like [`awaited_cluster`], but a pod also waits for the first sync of its own cluster.
 pub fn holds_pod(state: &State, topics: &mut WatchSet, registration: &NodeService) -> bool {
-    let own = registration.meta.get(META_K8S_CLUSTER).map(String::as_str);
-    let is_incomplete = |check| cluster_state(state, check) != RebuildState::Synced;
-    let own = own
-        .filter(|own| heartbeats(state).any(|(name, check)| name == *own && is_incomplete(check)));
-    let Some(cluster) = own.or_else(|| awaited_cluster(state)) else { return false };
-    topics.add(Topic::Node(fold(&heartbeat_node(cluster).into())));
-    true
+    find_awaited(state, topics, registration.meta.get(META_K8S_CLUSTER).map(String::as_str))
+        .is_some()
+}
+
+fn find_awaited<'a>(state: &'a State, topics: &mut WatchSet, own: Option<&str>) -> Option<&'a str> {
+    let awaited = state.heartbeats().find(|it| match cluster_state(state, it.check) {
+        RebuildState::Synced => false,
+        other => other.holds_all_proxies() || own == Some(it.cluster),
+    })?;
+    topics.add(Topic::Node(fold(&awaited.node.name)));
+    Some(awaited.cluster)
 }
 
 /// Returns the notes of an expired check. Without a note, the expiry of a restored heartbeat would
@@ -69,20 +64,14 @@ pub fn holds_pod(state: &State, topics: &mut WatchSet, registration: &NodeServic
 pub fn notes_after_expiry(state: &State, check: &HealthCheck) -> String {
     let is_restored = check.check_id.as_str() == HEARTBEAT_CHECK
         && cluster_state(state, check) == RebuildState::AwaitingOperator;
-    if is_restored { synced_note(0) } else { check.notes.clone() }
-}
-
-/// All heartbeat nodes have the loopback address, which saves a scan of the catalog.
-fn heartbeats(state: &State) -> impl Iterator<Item = (&str, &HealthCheck)> {
-    state.catalog.nodes_with_address(Ipv4Addr::LOCALHOST.into()).filter_map(|node| {
-        let cluster = node.meta.get(META_SYNTHETIC_NODE).and(node.meta.get(META_K8S_CLUSTER))?;
-        Some((cluster.as_str(), &**state.catalog.check(&node.name, HEARTBEAT_CHECK)?))
-    })
+    if is_restored { AWAITING_NOTE.to_owned() } else { check.notes.clone() }
 }
 
 fn cluster_state(state: &State, check: &HealthCheck) -> RebuildState {
     match check.notes.as_str() {
         REBUILDING_NOTE => RebuildState::Rebuilding { progress: check.output.clone() },
+        INSTALLING_NOTE => RebuildState::Installing { progress: check.output.clone() },
+        ONLY_IN_SNAPSHOT_NOTE => RebuildState::OnlyInSnapshot,
         // COMPAT: an older operator writes no note, so its next heartbeat ends the wait.
         "" if check.modify_index > restored_at(state) => RebuildState::Synced,
         note if note == synced_note(restored_at(state)) => RebuildState::Synced,
@@ -127,43 +116,38 @@ pub fn restore_claims(state: &State, mut owners: NameOwners, since: &str) -> Cla
 mod tests {
     use lictor_core::{
         fsm::{self, ClaimCommand, Command},
-        state::watch::ChangedTopics,
+        state::{heartbeat::placeholder, watch::ChangedTopics},
     };
 
     use super::*;
 
-    fn write_heartbeat(state: &mut State, cluster: &str, status: &str, notes: &str) {
-        let request = serde_json::json!({
-            "Node": heartbeat_node(cluster), "Address": "127.0.0.1",
-            "NodeMeta": {META_SYNTHETIC_NODE: "true", META_K8S_CLUSTER: cluster},
-            "Check": {"CheckID": HEARTBEAT_CHECK, "Status": status, "Notes": notes},
-        });
-        let command = Command::Register(serde_json::from_value(request).unwrap());
+    fn write_heartbeat(state: &mut State, cluster: &str, note: &str) {
+        let command = Command::Register(placeholder("dc1", cluster, note));
         fsm::apply(state, state.index + 1, command, &mut ChangedTopics::default());
     }
 
     #[test]
-    fn restored_state_waits_for_each_living_cluster() {
+    fn restored_state_waits_for_each_known_cluster() {
         let held = |state: &State| {
-            ["east", "west"].map(|cluster| {
-                let meta = [(META_K8S_CLUSTER.to_owned(), cluster.to_owned())].into();
-                holds_pod(state, &mut WatchSet::default(), &NodeService { meta, ..<_>::default() })
-            })
+            [Some("east"), Some("west"), None]
+                .map(|own| find_awaited(state, &mut WatchSet::default(), own).is_some())
         };
         let mut state = State::default();
-        write_heartbeat(&mut state, "east", "passing", &synced_note(0));
-        write_heartbeat(&mut state, "west", "passing", "");
-        assert_eq!(held(&state), [false, false]);
+        write_heartbeat(&mut state, "east", &synced_note(0));
+        write_heartbeat(&mut state, "west", "");
+        assert_eq!(held(&state), [false; 3]);
         std::sync::Arc::make_mut(&mut state.replication).reset_at = Some(3);
         let west = state.catalog.check("west-operator", HEARTBEAT_CHECK).unwrap();
-        for (cluster, status, notes, expected) in [
-            ("east", "passing", synced_note(3), [true, true]),
-            ("west", "critical", notes_after_expiry(&state, west), [false, true]),
-            ("west", "passing", String::new(), [false, false]),
-            ("new", "warning", REBUILDING_NOTE.to_owned(), [false, false]),
+        for (cluster, note, expected) in [
+            ("east", &*synced_note(3), [true; 3]),
+            ("west", &notes_after_expiry(&state, west), [true; 3]),
+            ("west", "", [false; 3]),
+            ("west", REBUILDING_NOTE, [true; 3]),
+            ("west", INSTALLING_NOTE, [false, true, false]),
+            ("west", ONLY_IN_SNAPSHOT_NOTE, [false, true, false]),
         ] {
-            write_heartbeat(&mut state, cluster, status, &notes);
-            assert_eq!(held(&state), expected, "{cluster} {status}");
+            write_heartbeat(&mut state, cluster, note);
+            assert_eq!(held(&state), expected, "{cluster} {note}");
         }
     }
 

@@ -24,6 +24,7 @@ use lictor_server::{
         MeshCa,
         server_tls::{ListenerFiles, ListenerTls},
     },
+    rebuild::RebuildMonitor,
     remote_services::RemoteServices,
     replication::{self, Progress, Secondary},
     tokens::InitialTokens,
@@ -42,10 +43,12 @@ pub mod events;
 pub mod gauges;
 mod kubernetes;
 pub mod pools;
+mod rebuild;
 pub mod response_cache;
 pub mod security_warnings;
 
 pub use pools::{PoolError, Pools};
+pub use rebuild::IncompleteState;
 
 /// The components of an agent that request handlers use.
 pub struct Agent {
@@ -98,6 +101,7 @@ pub struct ServerRole {
     pub compile_cache: Arc<CompileCache>,
     /// The subscriptions to mesh endpoints in other datacenters.
     pub remote_services: Arc<RemoteServices>,
+    pub rebuild: Arc<RebuildMonitor>,
     /// The ACL tokens to create in a new cluster.
     pub initial_tokens: InitialTokens,
     /// The progress of replication while this server is the leader.

@@ -10,6 +10,7 @@
 //! in or held by Vault. A secondary datacenter signs with an intermediate of the primary.
 
 pub mod at_rest;
+mod backup;
 pub mod gateway_names;
 pub(crate) mod imported;
 pub mod intermediate;
@@ -40,6 +41,7 @@ use lictor_api::{
         vault_ca::VaultCaConfig,
     },
 };
+use lictor_auth::kubernetes::Kubernetes;
 use lictor_core::{
     feature_level::WRITTEN_FORM_LEVEL,
     fsm::{CaCommand, Command},
@@ -143,6 +145,8 @@ pub enum CaError {
     /// Encrypting the signing key failed. Nothing was stored.
     #[error("the certificate authority's key cannot be encrypted")]
     EncryptionFailed,
+    #[error("cannot use the CA backup in Secret {secret}: {problem}")]
+    Backup { secret: String, problem: String },
     /// The root certificate cannot be parsed.
     #[error("the root is not a valid certificate")]
     BadRoot,
@@ -193,6 +197,7 @@ pub struct MeshCa {
     vault_error: ArcSwapOption<String>,
     /// The Vault settings in this server's configuration files.
     configured_vault: Option<Box<VaultCaConfig>>,
+    kubernetes: Option<Arc<Kubernetes>>,
 }
 
 impl MeshCa {
@@ -206,6 +211,7 @@ impl MeshCa {
             encryption: None,
             vault_error: ArcSwapOption::empty(),
             configured_vault: None,
+            kubernetes: None,
         }
     }
 
@@ -249,7 +255,9 @@ impl MeshCa {
                 && let Err(error) = self.initialize_ca(config).await
             {
                 tracing::warn!(%error, "failed to initialize the CA, retrying");
-                if config.vault.is_some() && !matches!(error, CaError::Server(_)) {
+                if config.vault.is_some()
+                    && !matches!(error, CaError::Server(_) | CaError::Backup { .. })
+                {
                     self.set_vault_error(Some(&error));
                 }
                 retry = true;
@@ -279,6 +287,9 @@ impl MeshCa {
         self.server.barrier(lictor_api::query::Consistency::Consistent).await?;
         if let Some(ca) = self.server.store().snapshot().ca.clone() {
             return self.encrypt_stored_key(&ca).await;
+        }
+        if Box::pin(self.recover_from_backup()).await? {
+            return Ok(());
         }
         if config.written.is_some() {
             // A new cluster raises its level shortly after the first election. If it has older

@@ -23,6 +23,7 @@ pub mod leader;
 mod leader_retry;
 pub mod no_leader;
 pub mod peer_service;
+pub mod rebuild;
 pub mod reconcile;
 mod remote;
 pub mod remote_services;

@@ -1,19 +1,36 @@
 //! An in-memory Kubernetes API server for agent tests. It accepts the tokens created by [`token`]
-//! and all writes.
+//! and all writes. A patch replaces the object.
 
 use std::{
+    collections::BTreeMap,
     convert::Infallible,
+    sync::{Arc, Mutex},
     task::{Context, Poll},
 };
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use futures_util::future::BoxFuture;
-use http::{Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use kube::client::Body;
 use lictor_config::{RuntimeConfig, runtime::Kubernetes};
 use serde_json::{Value, json};
 use tower_service::Service;
+
+/// ConfigMaps and Secrets by name.
+pub type Objects = Arc<Mutex<BTreeMap<String, Value>>>;
+
+/// Returns the objects of all clients that this thread creates. They outlive a test's agents.
+pub fn objects() -> Objects {
+    thread_local!(static OBJECTS: Objects = Objects::default());
+    OBJECTS.with(Arc::clone)
+}
+
+/// Returns an error response. Stored as an object, it makes reads of that object fail.
+pub fn failure(status: StatusCode) -> Value {
+    let reason = status.canonical_reason().unwrap().replace(' ', "");
+    json!({"kind": "Status", "status": "Failure", "reason": reason, "code": status.as_u16()})
+}
 
 /// Configures an agent for Kubernetes, including the required ACL settings.
 pub fn in_kubernetes(config: &mut RuntimeConfig) {
@@ -23,6 +40,7 @@ pub fn in_kubernetes(config: &mut RuntimeConfig) {
         namespace: "lictor".to_owned(),
         roots_config_map: "roots".to_owned(),
         identifies_callers: false,
+        ca_backup_secret: None,
         operator_service_account: "lictor/operator".to_owned(),
         api_server: None,
         acl: lictor_config::runtime::KubernetesAcl::default(),
@@ -31,7 +49,7 @@ pub fn in_kubernetes(config: &mut RuntimeConfig) {
 
 /// Returns a client for the mock Kubernetes API server, and the client's default namespace.
 pub fn client() -> (kube::Client, String) {
-    (kube::Client::new(ApiServer, "lictor"), "lictor".to_owned())
+    (kube::Client::new(ApiServer(objects()), "lictor"), "lictor".to_owned())
 }
 
 /// Returns a ServiceAccount token bound to the pod `<account>-0` with UID `<account>-uid`.
@@ -41,7 +59,7 @@ pub fn token(namespace: &str, account: &str) -> String {
     format!("e30.{}.c2ln", BASE64_URL_SAFE_NO_PAD.encode(claims.to_string()))
 }
 
-struct ApiServer;
+struct ApiServer(Objects);
 
 impl Service<Request<Body>> for ApiServer {
     type Response = Response<Body>;
@@ -53,13 +71,24 @@ impl Service<Request<Body>> for ApiServer {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let objects = self.0.clone();
         Box::pin(async move {
-            let body = request.into_body().collect().await.unwrap().to_bytes();
-            // Only reads and watches have no body. They stay unanswered.
-            if body.is_empty() {
+            let (head, body) = request.into_parts();
+            let name = head.uri.path().rsplit('/').next().unwrap();
+            // Lists and watches stay unanswered.
+            if head.uri.query().is_some_and(|query| query.contains("Selector")) {
                 return std::future::pending().await;
             }
+            if head.method == Method::GET {
+                let found = objects.lock().unwrap().get(name).cloned();
+                let found = found.unwrap_or_else(|| failure(StatusCode::NOT_FOUND));
+                let response =
+                    Response::builder().status(found["code"].as_u64().unwrap_or(200) as u16);
+                return Ok(response.body(found.to_string().into_bytes().into()).unwrap());
+            }
+            let body = body.collect().await.unwrap().to_bytes();
             let mut object: Value = serde_json::from_slice(&body).unwrap();
+            objects.lock().unwrap().insert(name.to_owned(), object.clone());
             if let Some(token) = object["spec"]["token"].as_str() {
                 object["status"] = token_review_status(token);
             }

@@ -13,7 +13,10 @@
 {{- include "lictor.note" (list $root "global.enableConsulNamespaces=false is ignored with global.profile=strict: label single namespaces with lictor.dev/qualified-names=false instead") }}
 {{- end }}
 {{- if include "lictor.on" (list $root $root.Values.server.enabled) }}
-{{- $_ := set $root.Values.server "identifyCallers" (ne (dig "server" "identifyCallers" nil (index . 1) | toString) "false") }}
+{{- $given := index . 1 }}
+{{- range list "identifyCallers" "caBackup" }}
+{{- $_ := set $root.Values.server . (ne (dig "server" . nil $given | toString) "false") }}
+{{- end }}
 {{- end }}
 {{- $_ := set $inject.transparentProxy "defaultEnabled" true }}
 {{- $_ := set $root.Values.global "enableConsulNamespaces" true }}

@@ -72,6 +72,9 @@
 {{- if $global.acls.authMethod.enabled }}
 {{- $_ := set $config.kubernetes "auth_method" $global.acls.authMethod.name }}
 {{- end }}
+{{- with include "lictor.caBackupSecret" . }}
+{{- $_ := set $config.kubernetes "ca_backup_secret" . }}
+{{- end }}
 {{- if .Values.server.identifyCallers }}
 {{- $_ := set $config.kubernetes "identify_callers" true }}
 {{- end }}
@@ -111,6 +114,9 @@ and a token. */}}
     "host" $external.k8sAuthMethodHost
     "ca_cert" "%[1]q"
     "service_account_jwt" "%[2]q") }}
+{{- with include "lictor.caBackupSecret" . }}
+{{- $_ := set $config.kubernetes "ca_backup_secret" . }}
+{{- end }}
 {{- if .Values.server.identifyCallers }}
 {{- $_ := set $config.kubernetes "identify_callers" true }}
 {{- end }}
@@ -140,4 +146,9 @@ and a token. */}}
 {{- define "lictor.serverMetrics" -}}
 {{- $metrics := .Values.global.metrics }}
 {{- if or (and $metrics.enabled $metrics.enableAgentMetrics) (and .Values.monitoring.monitors .Values.monitoring.serverToken.secretName) }}true{{ end }}
+{{- end }}
+
+{{/* The name of the Secret with the copy of the mesh CA, or nothing. */}}
+{{- define "lictor.caBackupSecret" -}}
+{{- if .Values.server.caBackup }}{{ include "lictor.fullname" . }}-ca-backup{{ end }}
 {{- end }}

@@ -112,6 +112,6 @@ metadata:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "lictor.fullname" . }}-checkpoint
+  name: lictor-checkpoint
   namespace: {{ .Release.Namespace }}
   labels: {{- include "lictor.labels" (list . "operator") | nindent 4 }}

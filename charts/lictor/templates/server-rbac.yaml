@@ -50,7 +50,13 @@ metadata:
   labels: {{- include "lictor.labels" (list . "server") | nindent 4 }}
 rules:
   # The leader watches the ConfigMap. Server-side apply recreates it if it was deleted.
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, list, patch, watch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, get, list, patch, watch]}
+  # A starting server detects lost or older data.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-checkpoint], verbs: [get]}
+  {{- with include "lictor.caBackupSecret" . }}
+  # Keep a copy of the mesh CA.
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ . }}], verbs: [get, patch]}
+  {{- end }}
   {{- if not $elsewhere }}
   # A terminating server detects a scale-down. A single server has this rule too, because a rollback to one server
   # replaces this Role before the other servers terminate.

@@ -1,18 +1,18 @@
 //! Runs the controllers that cache server state, and restarts them when that state is lost,
 //! restored or rolled back.
 //!
-//! INVARIANT: before a controller reads a replaced state, the servers withhold updates from pods
-//! and have the claims of the checkpoint.
+//! INVARIANT: before a controller reads a replaced state, the servers withhold updates from
+//! proxies and have the claims of the checkpoint.
 //!
 //! INVARIANT: the checkpoint describes only complete states.
 
 mod checkpoint;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use lictor_api::{
     error::chain,
-    types::rebuild::{RebuildState, StatePosition},
+    types::rebuild::{LastCompleteState, RebuildState, StatePosition},
 };
 use lictor_runtime::Tasks;
 use tokio::{
@@ -94,16 +94,19 @@ impl Monitor<'_> {
         let status = self.servers.rebuild_status().await?;
         let Some(position) = status.position else { return Ok(None) };
         let saved = self.checkpoint.borrow().clone();
-        let is_replaced = saved.position.as_ref().is_some_and(|it| !position.continues(it));
+        let is_replaced = saved.state.position.as_ref().is_some_and(|it| !position.continues(it));
         let names = [Some(&config.cluster), config.former_cluster.as_ref()];
         let state = names.into_iter().flatten().find_map(|name| status.clusters.get(name));
         if !is_replaced && state == Some(&RebuildState::Synced) && rebuild.is_done() {
             return Ok(Some(position));
         }
         // The writes of an interrupted rebuild can hide a rollback.
-        let has_lost_state = is_replaced || saved.position.is_some() && state.is_some();
+        let has_lost_state = is_replaced
+            || saved.state.position.is_some() && state.is_some()
+            || state.is_some_and(RebuildState::holds_all_proxies);
         rebuild.start(has_lost_state);
-        let marker = plan::rebuild_marker(&config.cluster, rebuild.describe().unwrap_or_default());
+        let progress = rebuild.describe().unwrap_or_default();
+        let marker = plan::rebuild_marker(&config.cluster, progress, has_lost_state);
         let marked = self.servers.transact(&marker).await?;
         marked.map_err(|errors| ServersError::Changed(pods::reasons(&errors)))?;
         if has_lost_state {
@@ -119,30 +122,34 @@ impl Monitor<'_> {
 
     /// Moves the fence and the checkpoint forward, until the state does not continue `last`.
     async fn follow(&self, mut last: Option<StatePosition>) {
-        last = last.or_else(|| self.checkpoint.borrow().position.clone());
+        last = last.or_else(|| self.checkpoint.borrow().state.position.clone());
         loop {
             sleep(POLL_INTERVAL).await;
             let Ok(status) = self.servers.rebuild_status().await else { continue };
-            if status
-                .position
-                .as_ref()
-                .zip(last.as_ref())
-                .is_some_and(|(it, last)| !it.continues(last))
-            {
+            let positions = status.position.as_ref().zip(last.as_ref());
+            // A server can detect a rollback from the checkpoint of another cluster.
+            let own = status.clusters.get(&self.context.config.cluster);
+            if positions.is_some_and(|(now, last)| {
+                !now.continues(last) || own == Some(&RebuildState::AwaitingOperator)
+            }) {
                 return;
             }
             self.context.fence.open(status.position.clone());
             let Some(position) = status.position else { continue };
             last = Some(position.clone());
             if self.context.rebuild.is_done()
-                && let Err(error) = self.update_checkpoint(position).await
+                && let Err(error) = self.update_checkpoint(position, status.clusters).await
             {
                 tracing::debug!(error = chain(&error), "failed to read the claims");
             }
         }
     }
 
-    async fn update_checkpoint(&self, position: StatePosition) -> Result<(), ServersError> {
+    async fn update_checkpoint(
+        &self,
+        position: StatePosition,
+        mut clusters: BTreeMap<String, RebuildState>,
+    ) -> Result<(), ServersError> {
         let (fenced, mut claims) = (&self.context.servers, None);
         if !self.checkpoint.borrow().has_policy_of(&position) {
             claims = Some(fenced.claims(0).await?.1);
@@ -150,7 +157,12 @@ impl Monitor<'_> {
             fenced.rebuild_status().await?;
         }
         let pod_names = self.context.kept_names.borrow();
-        self.checkpoint.send_if_modified(|it| it.update(position, claims, &pod_names));
+        clusters.retain(|_, state| *state != RebuildState::OnlyInSnapshot);
+        let state = LastCompleteState {
+            position: Some(position),
+            clusters: clusters.into_keys().collect(),
+        };
+        self.checkpoint.send_if_modified(|it| it.update(state, claims, &pod_names));
         Ok(())
     }
 }

@@ -23,7 +23,7 @@ use std::{
 
 use lictor_api::{
     error::chain,
-    mesh::{PROTOCOL_VERSION, pacing, v1},
+    mesh::{CLUSTER_ID, PROTOCOL_VERSION, pacing, v1},
 };
 use lictor_runtime::{Backoff, backoff::jittered_delay};
 use tokio::{
@@ -179,36 +179,38 @@ async fn read_stream(
     // A sidecar with an identity must keep its routes, or its mesh traffic would leave unencrypted.
     wanted.allows_no_identity &= state.certs.current().borrow().is_none();
     let mut stream = ConfigStream::open(config, wanted.clone()).await?;
+    order.begin_stream(&stream.cluster_id);
     let mut snapshot = state.snapshot.borrow().as_ref().clone();
     let mut moving = pin!(sleep(jittered_delay(MAX_STREAM_AGE)));
     loop {
         let message = tokio::select! {
-            message = stream.messages.message() => message.map_err(Box::new)?,
-            () = &mut moving => {
-                // The old stream is not read meanwhile, so the new snapshot cannot be older than
-                // the applied one.
-                match timeout(REOPEN_TIMEOUT, ConfigStream::open(config, wanted.clone())).await {
-                    Ok(Ok(next)) => {
-                        stream = next;
-                        connection.send_replace(Some(stream.channel.clone()));
+                    message = stream.messages.message() => message.map_err(Box::new)?,
+                    () = &mut moving => {
+                        // The old stream is not read meanwhile, so the new snapshot cannot be older than
+                        // the applied one.
+                        match timeout(REOPEN_TIMEOUT, ConfigStream::open(config, wanted.clone())).await {
+                            Ok(Ok(next)) => {
+                                stream = next;
+        order.begin_stream(&stream.cluster_id);
+                                connection.send_replace(Some(stream.channel.clone()));
+                            }
+                            Ok(Err(error)) => {
+                                let error = chain(&error);
+                                tracing::debug!(%error, "failed to replace the configuration stream");
+                            }
+                            Err(_) => tracing::debug!("timed out replacing the configuration stream"),
+                        }
+                        moving.set(sleep(jittered_delay(MAX_STREAM_AGE)));
+                        continue;
                     }
-                    Ok(Err(error)) => {
-                        let error = chain(&error);
-                        tracing::debug!(%error, "failed to replace the configuration stream");
+                    changed = upstreams.changed() => {
+                        return Ok(if changed.is_ok() {
+                            ControlFlow::Continue(())
+                        } else {
+                            ControlFlow::Break(())
+                        });
                     }
-                    Err(_) => tracing::debug!("timed out replacing the configuration stream"),
-                }
-                moving.set(sleep(jittered_delay(MAX_STREAM_AGE)));
-                continue;
-            }
-            changed = upstreams.changed() => {
-                return Ok(if changed.is_ok() {
-                    ControlFlow::Continue(())
-                } else {
-                    ControlFlow::Break(())
-                });
-            }
-        };
+                };
         let Some(message) = message else { return Ok(ControlFlow::Break(())) };
         if !order.admits(&snapshot, &message, Instant::now()) {
             return Err(Error::Older { theirs: message.index, ours: snapshot.index });
@@ -251,6 +253,8 @@ fn report_unsupported(now: &Snapshot, state: &State) {
 struct ConfigStream {
     messages: Streaming<v1::WatchResponse>,
     channel: Channel,
+    /// Empty if the server has sent none.
+    cluster_id: String,
 }
 
 impl ConfigStream {
@@ -259,15 +263,16 @@ impl ConfigStream {
         let channel = servers::connect(config).await?;
         let mut client = servers::mesh_client(channel.clone());
         let request = servers::request(&config.credential, message).await?;
-        let messages = timeout(OPEN_TIMEOUT, client.watch(request))
+        let response = timeout(OPEN_TIMEOUT, client.watch(request))
             .await
             .map_err(|_| {
                 let reason = format!("no response within {OPEN_TIMEOUT:?}");
                 Box::new(tonic::Status::deadline_exceeded(reason))
             })?
-            .map_err(Box::new)?
-            .into_inner();
-        Ok(Self { messages, channel })
+            .map_err(Box::new)?;
+        let cluster_id = response.metadata().get(CLUSTER_ID).and_then(|id| id.to_str().ok());
+        let cluster_id = cluster_id.unwrap_or_default().to_owned();
+        Ok(Self { messages: response.into_inner(), channel, cluster_id })
     }
 }
 

@@ -8,8 +8,9 @@
 //! [`StaleFilter`] keeps the configuration from going back in time when the sidecar switches
 //! servers. A server that sends an older index is lagging or runs an older version, so the sidecar
 //! tries another one. A cluster's index really goes back only after a new bootstrap or a permanent
-//! loss of quorum. A new bootstrap is recognized by its trust domain. In any case, an older index
-//! is accepted once no server has sent a current one for [`STALE_REJECTION_PERIOD`].
+//! loss of quorum. A new bootstrap is recognized by its cluster ID or its trust domain. In any
+//! case, an older index is accepted once no server has sent a current one for
+//! [`STALE_REJECTION_PERIOD`].
 
 use std::{
     collections::BTreeMap,
@@ -40,6 +41,9 @@ const STALE_REJECTION_PERIOD: Duration = Duration::from_secs(60);
 pub(crate) struct StaleFilter {
     /// The time of the first rejection since a message was last accepted.
     refused_since: Option<Instant>,
+    /// The cluster IDs of the applied configuration and of the current stream. Empty if unknown.
+    applied_cluster: String,
+    stream_cluster: String,
 }
 
 /// Everything the control plane has sent.
@@ -78,6 +82,10 @@ pub(crate) struct LinkedService {
 }
 
 impl StaleFilter {
+    pub(crate) fn begin_stream(&mut self, cluster_id: &str) {
+        cluster_id.clone_into(&mut self.stream_cluster);
+    }
+
     /// Returns whether `message`, received at `now`, may be applied to `current`.
     pub(crate) fn admits(
         &mut self,
@@ -85,14 +93,17 @@ impl StaleFilter {
         message: &v1::WatchResponse,
         now: Instant,
     ) -> bool {
-        let is_older = message.index < current.index && !current.is_of_another_cluster(message);
-        if is_older {
+        let (applied, stream) = (&self.applied_cluster, &self.stream_cluster);
+        let has_other_id = !applied.is_empty() && !stream.is_empty() && applied != stream;
+        if message.index < current.index && !has_other_id && !current.is_of_another_cluster(message)
+        {
             let since = *self.refused_since.get_or_insert(now);
             if now.duration_since(since) < STALE_REJECTION_PERIOD {
                 return false;
             }
         }
         self.refused_since = None;
+        self.applied_cluster.clone_from(&self.stream_cluster);
         true
     }
 }
@@ -498,6 +509,18 @@ mod tests {
         // rejected.
         assert!(admits(9, 59) && !admits(8, 61) && !admits(8, 120));
         assert!(admits(8, 121));
+    }
+
+    #[test]
+    fn accepts_older_index_from_another_cluster_with_the_same_ca() {
+        let (snapshot, _) = apply_messages(vec![snapshot_message("a.consul", 9)]);
+        let mut order = StaleFilter::default();
+        let admitted =
+            [("lost", 9), ("lost", 1), ("", 1), ("new", 1), ("new", 1)].map(|(id, index)| {
+                order.begin_stream(id);
+                order.admits(&snapshot, &snapshot_message("a.consul", index), Instant::now())
+            });
+        assert_eq!(admitted, [true, false, false, true, false]);
     }
 
     #[test]

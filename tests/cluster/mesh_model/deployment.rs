@@ -223,7 +223,7 @@ impl Deployment {
     }
 }
 
-fn put(machine: &Machine, path: &str, body: &Value) {
+pub(super) fn put(machine: &Machine, path: &str, body: &Value) {
     send_until_accepted(machine, &Method::PUT, path, body);
 }
 

@@ -46,12 +46,6 @@ const EXCLUSIONS: &[Exclusion] = &[
         }),
     },
     Exclusion {
-        reason: "only the previous root signs a new one, so a proxy must not miss two rotations",
-        scope: Scope::Operation(|model, operation| {
-            operation == Operation::RotateRoot && !model.faults.is_empty()
-        }),
-    },
-    Exclusion {
         reason: "Envoy gets a namespace as a list of names from its own datacenter's catalog",
         scope: Scope::Operation(|_, operation| {
             let Operation::SetIntention(Source::ProdNamespace, service, _) = operation else {

@@ -8,7 +8,7 @@ use super::{
     topology::{Flow, Instance, Node, Part},
 };
 
-pub(super) const FIXED_SEEDS: [u64; 2] = [1542, 3707];
+pub(super) const FIXED_SEEDS: [u64; 2] = [3292, 4963];
 pub(super) const OPERATIONS_PER_SEED: usize = 16;
 
 /// An operation, and the state after it.
@@ -25,6 +25,7 @@ const COMBINATIONS: [&[Combination]; 2] = [
         |it, _| matches!(it, SetSplitter(..) | SetAdminRoute(..)),
         |it, _| matches!(it, Add(_)),
         |it, _| it == RotateRoot,
+        |it, _| it == Rebuild,
     ],
     &[
         |it, model| {

@@ -47,6 +47,8 @@ pub(super) struct Model {
     pub(super) in_maintenance: BTreeSet<Instance>,
     pub(super) faults: BTreeMap<Part, Fault>,
     pub(super) wan_round_trip_ms: u16,
+    /// Root rotations since the last state without a fault.
+    pub(super) missed_rotations: u8,
 }
 
 /// The permitted results of a call.
@@ -83,6 +85,7 @@ impl Model {
             in_maintenance: BTreeSet::new(),
             faults: BTreeMap::new(),
             wan_round_trip_ms: 0,
+            missed_rotations: 0,
         }
     }
 

@@ -12,11 +12,14 @@ use self::Operation::*;
 use super::{
     deployment::Deployment,
     model::{Access, Fault, Mode, Model, Resolver, Source},
+    operator,
     topology::{Caller, Dc, Instance, Node, Part, Protocol, Service, Version},
 };
 
 /// With more faults, most calls would be free to fail.
 const MAX_FAULTS: usize = 2;
+/// A proxy can miss three. The third may come while it reconnects.
+const MAX_MISSED_ROTATIONS: u8 = 2;
 
 /// `None` removes a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -33,6 +36,8 @@ pub(super) enum Operation {
     SetLegacyLinked(bool),
     SetMode(Mode),
     RotateRoot,
+    /// Restores a snapshot with other intentions in the primary, and repairs it as an operator does.
+    Rebuild,
     /// Sets the round-trip time in milliseconds.
     DelayWan(u16),
     Break(Part, Fault),
@@ -67,6 +72,7 @@ const GENERATORS: &[(u32, Generator)] = &[
     (4, |rng, _| Some(SetLegacyLinked(rng.random_bool(0.8)))),
     (8, |rng, _| Some(SetMode(one_of(rng, MODES)))),
     (2, |_, _| Some(RotateRoot)),
+    (3, |_, _| Some(Rebuild)),
     (5, |rng, _| Some(DelayWan(one_of(rng, [0, 40, 180, 320])))),
     (3, |rng, model| Some(Break(process(rng, model)?, Fault::Killed))),
     (4, |rng, model| Some(Break(process(rng, model)?, Fault::Paused))),
@@ -104,7 +110,7 @@ impl Operation {
         let mut model = before.clone();
         self.update(&mut model)?;
         model.replicate();
-        (model != *before || matches!(self, RotateRoot | Restart(_))).then_some(model)
+        (model != *before || matches!(self, RotateRoot | Rebuild | Restart(_))).then_some(model)
     }
 
     fn update(self, model: &mut Model) -> Option<()> {
@@ -130,12 +136,19 @@ impl Operation {
             SetExposed(it, is_exposed) => include(&mut model.config.unexposed, it, !is_exposed),
             SetLegacyLinked(is_linked) => model.config.is_legacy_linked = is_linked,
             SetMode(mode) => model.config.mode = mode,
-            RotateRoot => {}
+            RotateRoot if model.missed_rotations < MAX_MISSED_ROTATIONS => {
+                model.missed_rotations += 1
+            }
+            // The model has no notion of a change of health while proxies wait.
+            Rebuild if model.faults.is_empty() => {}
             DelayWan(millis) => model.wan_round_trip_ms = millis,
             Break(it, fault) if can_break(model, it, fault) => _ = model.faults.insert(it, fault),
             Repair(it) => _ = model.faults.remove(&it),
             Restart(it) if it.node().is_some() && can_disturb(model, it) => {}
             _ => return None,
+        }
+        if model.faults.is_empty() {
+            model.missed_rotations = 0;
         }
         Some(())
     }
@@ -148,6 +161,7 @@ impl Operation {
             }
             SetMaintenance(instance, is_on) => mesh.set_maintenance(instance, is_on),
             RotateRoot => mesh.rotate_root(after),
+            Rebuild => operator::restore_and_rebuild(mesh, after),
             DelayWan(_) => mesh.delay_wan(after),
             Break(part, fault) => mesh.inject(part, fault),
             Repair(part) => mesh.repair(part, before.faults[&part]),

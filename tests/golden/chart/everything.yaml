@@ -536,7 +536,7 @@ metadata:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: mesh-checkpoint
+  name: lictor-checkpoint
   namespace: mesh-system
   labels:
     app.kubernetes.io/name: lictor
@@ -930,7 +930,7 @@ rules:
   # Record when namespaces turn injection on.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [mesh-injection-history], verbs: [get, patch]}
   # Record the owners of service names for a rebuild.
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [mesh-checkpoint], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-checkpoint], verbs: [get, patch]}
   # Leader election. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [mesh-operator], verbs: [get, update]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
@@ -973,7 +973,9 @@ metadata:
     helm.sh/chart: lictor-0.1.0
 rules:
   # The leader watches the ConfigMap. Server-side apply recreates it if it was deleted.
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, list, patch, watch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, get, list, patch, watch]}
+  # A starting server detects lost or older data.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-checkpoint], verbs: [get]}
   # A terminating server detects a scale-down. A single server has this rule too, because a rollback to one server
   # replaces this Role before the other servers terminate.
   - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [mesh-server], verbs: [get]}

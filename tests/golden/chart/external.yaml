@@ -464,7 +464,9 @@ metadata:
     helm.sh/chart: lictor-0.1.0
 rules:
   # The leader watches the ConfigMap. Server-side apply recreates it if it was deleted.
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, list, patch, watch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, get, list, patch, watch]}
+  # A starting server detects lost or older data.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-checkpoint], verbs: [get]}
 ---
 # Source: lictor/templates/cleanup-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -30,9 +30,7 @@ pub(crate) fn older_snapshot(cluster: &Cluster) {
     let allowed = Load::start(cluster, "visitor", ENTRY_URL);
     let denied = Load::start(cluster, BATCH, "http://api");
 
-    cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR, "--replicas=0"]);
-    let pods = "--selector=app.kubernetes.io/component=operator";
-    cluster.kubectl(&["-n", SYSTEM, "wait", "--for=delete", "pods", pods, "--timeout=60s"]);
+    stop_operator(cluster);
     lictor(cluster, &["snapshot", "restore", SNAPSHOT]);
     wait_for_text("its operator has not rebuilt", || Ok(doctor(cluster)));
     denied.wait_for_more_calls();
@@ -46,25 +44,34 @@ pub(crate) fn older_snapshot(cluster: &Cluster) {
     allowed.finish(true);
 }
 
+/// The strict profile backs up the CA, so no call fails.
 pub(crate) fn lost_volume(cluster: &Cluster) {
     set_intention(cluster, "deny");
     // The namespace stays qualified, but its label no longer says so.
     cluster.kubectl(&["label", "namespace", NAMESPACE, "lictor.dev/qualified-names=false"]);
     let (names, denied) = (owners(cluster), Load::start(cluster, BATCH, "http://api"));
+    let allowed = Load::start(cluster, "visitor", ENTRY_URL);
+    stop_operator(cluster);
     let servers = ["-n", SYSTEM, "scale", "statefulset/lictor-server", "--replicas"];
     cluster.kubectl(&[&servers[..], &["0"]].concat());
     cluster.kubectl(&["-n", SYSTEM, "delete", "pvc", "data-lictor-server-0", "--timeout=60s"]);
     cluster.kubectl(&[&servers[..], &["1"]].concat());
     cluster.kubectl(&["-n", SYSTEM, "rollout", "status", servers[3], "--timeout=90s"]);
+    wait_for_text("all proxies wait for Kubernetes cluster", || Ok(doctor(cluster)));
+    cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR, "--replicas=1"]);
     wait_for_rebuild(cluster, &names);
-    // A change of a pod makes kubelet update its root certificates at once.
-    cluster.kubectl(&["-n", NAMESPACE, "annotate", "pods", "--all", "suite=new-roots"]);
     wait_for_text("All registered proxies report (4)", || {
         cluster.lictor(&["intention", "plan", "-default-deny"])
     });
-    wait_for_text("ok", || call(cluster, "visitor", ENTRY_URL));
     denied.finish(false);
     set_intention(cluster, "allow");
+    allowed.finish(true);
+}
+
+fn stop_operator(cluster: &Cluster) {
+    cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR, "--replicas=0"]);
+    let pods = "--selector=app.kubernetes.io/component=operator";
+    cluster.kubectl(&["-n", SYSTEM, "wait", "--for=delete", "pods", pods, "--timeout=60s"]);
 }
 
 /// Changes the intention from `batch` to `api`, and waits for its effect.

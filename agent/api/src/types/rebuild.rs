@@ -1,6 +1,6 @@
 //! The contract for rebuilding lost or restored server state from Kubernetes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,8 +16,19 @@ pub const POSITION_PARAMETER: &str = "continues";
 /// The ID of the operator's check on the [`heartbeat_node`].
 pub const HEARTBEAT_CHECK: &str = "kubernetes-operator";
 
-/// The `Notes` of the heartbeat check during a rebuild.
+/// The `Notes` of the heartbeat check in the state [`RebuildState::Rebuilding`].
 pub const REBUILDING_NOTE: &str = "rebuilding";
+/// See [`RebuildState::Installing`].
+pub const INSTALLING_NOTE: &str = "installing";
+/// See [`RebuildState::AwaitingOperator`].
+pub const AWAITING_NOTE: &str = "awaiting the operator";
+/// See [`RebuildState::OnlyInSnapshot`].
+pub const ONLY_IN_SNAPSHOT_NOTE: &str = "only in the snapshot";
+
+/// The operator writes this ConfigMap in the release's namespace, and the servers read it.
+pub const CHECKPOINT_CONFIG_MAP: &str = "lictor-checkpoint";
+/// Holds a JSON object that includes the fields of [`LastCompleteState`].
+pub const CHECKPOINT_KEY: &str = "checkpoint.json";
 
 /// The claimed service names of each namespace.
 pub type NameOwners = BTreeMap<String, BTreeMap<String, ClaimedBy>>;
@@ -44,6 +55,34 @@ pub struct RebuildStatus {
     pub position: Option<StatePosition>,
     /// The Kubernetes clusters that have a heartbeat check, by name.
     pub clusters: BTreeMap<String, RebuildState>,
+    /// Needs `operator:read`.
+    pub risks: Vec<RebuildRisk>,
+}
+
+/// The part of the checkpoint that reveals a loss or a rollback of the servers' state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct LastCompleteState {
+    /// `None` if no state was recorded yet.
+    pub position: Option<StatePosition>,
+    /// The Kubernetes clusters that shared the servers.
+    pub clusters: BTreeSet<String>,
+}
+
+/// A reason why a future rebuild could be incomplete.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "Risk", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
+pub enum RebuildRisk {
+    UnreadableCheckpoint {
+        error: String,
+    },
+    OutdatedCheckpoint,
+    FailedCaBackup {
+        error: String,
+    },
+    /// A risk that a newer server reports.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The pods of a Kubernetes cluster get updates only in the state `Synced`.
@@ -51,11 +90,24 @@ pub struct RebuildStatus {
 #[serde(tag = "State", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
 pub enum RebuildState {
     Synced,
-    /// The operator has not responded to a snapshot restore yet.
+    /// The state was lost or restored, and the operator has not responded yet.
     AwaitingOperator,
     Rebuilding {
         progress: String,
     },
+    /// The first sync of a cluster.
+    Installing {
+        progress: String,
+    },
+    /// The servers did not know the cluster before a restore.
+    OnlyInSnapshot,
+}
+
+impl RebuildState {
+    /// Returns whether any proxy may have denies from this cluster that the servers lack.
+    pub fn holds_all_proxies(&self) -> bool {
+        matches!(self, Self::AwaitingOperator | Self::Rebuilding { .. })
+    }
 }
 
 impl StatePosition {
@@ -65,6 +117,12 @@ impl StatePosition {
             && earlier.restored_at == self.restored_at
             && earlier.index <= self.index
             && earlier.policy_index <= self.policy_index
+    }
+
+    /// Like [`Self::continues`], but allows a restore in between.
+    pub fn has_reached(&self, earlier: &Self) -> bool {
+        let restored_at = earlier.restored_at.max(self.restored_at);
+        self.continues(&Self { restored_at, ..earlier.clone() })
     }
 }
 
@@ -96,6 +154,7 @@ mod tests {
             [("b", [0, 90, 90]), ("a", [60, 60, 60]), ("a", [0, 49, 40]), ("a", [0, 90, 39])]
         {
             assert!(!at(id, indexes).continues(&earlier), "{id} {indexes:?}");
+            assert_eq!(at(id, indexes).has_reached(&earlier), indexes[0] > 0, "{id} {indexes:?}");
         }
     }
 }

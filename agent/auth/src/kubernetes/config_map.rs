@@ -1,4 +1,4 @@
-//! Writes and watches the ConfigMap with the mesh's root certificates.
+//! Reads, writes and watches ConfigMaps in the servers' namespace.
 
 use std::{collections::BTreeMap, pin::pin};
 
@@ -10,6 +10,16 @@ use serde_json::json;
 use super::{FIELD_MANAGER, Kubernetes, KubernetesError, with_api_server_timeout};
 
 impl Kubernetes {
+    /// Returns `None` if the ConfigMap or the key is missing.
+    pub async fn read_config_map(
+        &self,
+        name: &str,
+        key: &str,
+    ) -> Result<Option<String>, KubernetesError> {
+        let map = with_api_server_timeout(self.config_map_api().get_opt(name)).await?;
+        Ok(map.and_then(|map| map.data?.remove(key)))
+    }
+
     /// Writes a ConfigMap in the servers' namespace. The server-side apply is forced because lictor
     /// owns the ConfigMap.
     pub async fn apply_config_map(

@@ -54,7 +54,7 @@ impl Kubernetes {
         with_api_server_timeout(api.patch(name, &parameters, &secret)).await.map(drop)
     }
 
-    fn secret_api(&self) -> Api<Secret> {
+    pub(super) fn secret_api(&self) -> Api<Secret> {
         Api::namespaced(self.client.clone(), &self.settings.namespace)
     }
 }

@@ -1,6 +1,8 @@
-//! The check of `lictor doctor` for pods that wait for a rebuild of the servers' state.
+//! The check of `lictor doctor` for a running rebuild of the servers' state, and for a future one.
 
-use lictor_api::types::rebuild::{RebuildState, RebuildStatus};
+use lictor_api::types::rebuild::{
+    CHECKPOINT_CONFIG_MAP, RebuildRisk, RebuildState, RebuildStatus, heartbeat_node,
+};
 
 use crate::diagnosis::{Finding, Verdict, one_line, traffic::Evidence};
 
@@ -17,21 +19,59 @@ pub(super) fn findings(status: &Evidence<RebuildStatus>, has_operator: bool) -> 
         let text = "the operator has not synced these servers, so pods get no configuration";
         return vec![Finding::new(Verdict::Broken, SUBJECT, text, CHECK_OPERATOR)];
     }
-    let findings = status.value.clusters.iter().filter_map(|(cluster, state)| {
-        let (cause, fix) = match state {
-            RebuildState::Synced => return None,
-            RebuildState::AwaitingOperator => {
-                ("its operator has not rebuilt the restored state".to_owned(), CHECK_OPERATOR)
-            }
-            RebuildState::Rebuilding { progress } => (
-                one_line(progress),
-                "if this persists, read the operator's log and docs/kubernetes/rebuild.md",
+    let RebuildStatus { clusters, risks, .. } = &status.value;
+    let waiting = clusters.iter().filter_map(|(cluster, state)| cluster_finding(cluster, state));
+    waiting.chain(risks.iter().map(risk_finding)).collect()
+}
+
+fn cluster_finding(cluster: &str, state: &RebuildState) -> Option<Finding> {
+    let (cause, fix) = match state {
+        RebuildState::Synced => return None,
+        RebuildState::AwaitingOperator | RebuildState::OnlyInSnapshot => (
+            "its operator has not rebuilt the lost or restored state".to_owned(),
+            format!(
+                "{CHECK_OPERATOR}; if the cluster is gone, deregister the node {} as \
+                 docs/kubernetes/rebuild.md shows",
+                heartbeat_node(cluster)
             ),
-        };
-        let text = format!("the pods of cluster {cluster} get no updates: {cause}");
-        Some(Finding::new(Verdict::Broken, SUBJECT, text, fix))
-    });
-    findings.collect()
+        ),
+        RebuildState::Rebuilding { progress } | RebuildState::Installing { progress } => (
+            one_line(progress),
+            "if this persists, read the operator's log and docs/kubernetes/rebuild.md".to_owned(),
+        ),
+    };
+    let text = match state.holds_all_proxies() {
+        true => format!("all proxies wait for Kubernetes cluster {cluster}: {cause}"),
+        false => format!("the pods of cluster {cluster} get no updates: {cause}"),
+    };
+    Some(Finding::new(Verdict::Broken, SUBJECT, text, &fix))
+}
+
+fn risk_finding(risk: &RebuildRisk) -> Finding {
+    let (text, fix) = match risk {
+        RebuildRisk::UnreadableCheckpoint { error } => (
+            format!(
+                "the servers cannot read the ConfigMap {CHECKPOINT_CONFIG_MAP}, so they would not \
+                 detect lost data: {}",
+                one_line(error)
+            ),
+            "check that they reach the Kubernetes API server; helm upgrade restores their permissions",
+        ),
+        RebuildRisk::OutdatedCheckpoint => (
+            format!(
+                "the ConfigMap {CHECKPOINT_CONFIG_MAP} is missing or outdated, so a rebuild could \
+                 change service names"
+            ),
+            "check that the operator runs, and read its log; helm upgrade restores the ConfigMap",
+        ),
+        RebuildRisk::FailedCaBackup { error } => {
+            (one_line(error), "helm upgrade restores the Secret and the servers' permissions")
+        }
+        RebuildRisk::Unknown => {
+            ("the servers report an unknown risk".to_owned(), "use the CLI of the servers' version")
+        }
+    };
+    Finding::new(Verdict::Warning, SUBJECT, text, fix)
 }
 
 #[cfg(test)]
@@ -47,7 +87,7 @@ mod tests {
             (json!({}), false, None),
             (json!({}), true, Some("get no configuration")),
             (json!({"east": {"State": "synced"}}), true, None),
-            (json!({"east": {"State": "awaiting-operator"}}), false, Some("the restored state")),
+            (json!({"east": {"State": "awaiting-operator"}}), false, Some("restored state")),
             (json!({"east": {"State": "rebuilding", "Progress": "routes"}}), true, Some("routes")),
         ] {
             let value = serde_json::from_value(json!({"Clusters": clusters})).unwrap();
@@ -56,6 +96,21 @@ mod tests {
             for (finding, end) in found.iter().zip(expected) {
                 assert!(finding.verdict == Verdict::Broken && finding.text.ends_with(end));
             }
+        }
+    }
+
+    #[test]
+    fn each_risk_is_a_warning() {
+        for (risk, expected) in [
+            ("unreadable-checkpoint", "lost data: forbidden"),
+            ("outdated-checkpoint", "service names"),
+            ("failed-ca-backup", "forbidden"),
+            ("newer", "unknown risk"),
+        ] {
+            let status = json!({"Risks": [{"Risk": risk, "Error": "forbidden"}]});
+            let value = serde_json::from_value(status).unwrap();
+            let found = findings(&Ok(Some(Visible { value, is_filtered: false })), false);
+            assert!(found[0].verdict == Verdict::Warning && found[0].text.ends_with(expected));
         }
     }
 }

@@ -169,6 +169,7 @@ pub(super) fn kubernetes(
         audience: source.audience.clone().unwrap_or_else(|| TOKEN_AUDIENCE.to_owned()),
         namespace: required("namespace", &source.namespace)?,
         identifies_callers: source.identify_callers.unwrap_or(false),
+        ca_backup_secret: kubernetes_name("ca_backup_secret", &source.ca_backup_secret, 253, "-.")?,
         roots_config_map: source
             .roots_config_map
             .clone()
@@ -179,26 +180,38 @@ pub(super) fn kubernetes(
     }))
 }
 
-fn kubernetes_acl(source: &KubernetesSource) -> Result<KubernetesAcl, ConfigError> {
-    let name = |key: &str, value: &Option<String>, max_bytes: usize, punctuation: &str| {
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || punctuation.contains(c);
-        match value.clone().filter(|text| !text.is_empty()) {
-            Some(text) if text.len() > max_bytes || !text.chars().all(is_allowed) => {
-                let problem = format!(
-                    "{text:?} is not valid: use at most {max_bytes} letters, digits and \
-                     characters of {punctuation:?}"
-                );
-                Err(ConfigError::invalid(&format!("kubernetes.{key}"), problem))
-            }
-            valid => Ok(valid),
+fn kubernetes_name(
+    key: &str,
+    value: &Option<String>,
+    max_bytes: usize,
+    punctuation: &str,
+) -> Result<Option<String>, ConfigError> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || punctuation.contains(c);
+    match value.clone().filter(|text| !text.is_empty()) {
+        Some(text) if text.len() > max_bytes || !text.chars().all(is_allowed) => {
+            let problem = format!(
+                "{text:?} is not valid: use at most {max_bytes} letters, digits and \
+                 characters of {punctuation:?}"
+            );
+            Err(ConfigError::invalid(&format!("kubernetes.{key}"), problem))
         }
-    };
-    let token_key = name("bootstrap_token_key", &source.bootstrap_token_key, 253, "-_.")?;
+        valid => Ok(valid),
+    }
+}
+
+fn kubernetes_acl(source: &KubernetesSource) -> Result<KubernetesAcl, ConfigError> {
+    let token_key =
+        kubernetes_name("bootstrap_token_key", &source.bootstrap_token_key, 253, "-_.")?;
     Ok(KubernetesAcl {
-        token_secret: name("bootstrap_token_secret", &source.bootstrap_token_secret, 253, "-.")?,
+        token_secret: kubernetes_name(
+            "bootstrap_token_secret",
+            &source.bootstrap_token_secret,
+            253,
+            "-.",
+        )?,
         token_key: token_key.unwrap_or_else(|| "token".to_owned()),
         enforces_token: source.enforce_bootstrap_token.unwrap_or(false),
-        auth_method: name("auth_method", &source.auth_method, 128, "-_")?,
+        auth_method: kubernetes_name("auth_method", &source.auth_method, 128, "-_")?,
     })
 }
 

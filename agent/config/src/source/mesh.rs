@@ -210,6 +210,11 @@ section! {
         roots_config_map: Option<String> {
             default: "lictor-roots", bounds: "none", reload: Restart, example: r#""roots""#
         },
+        /// An existing Secret in which the servers keep a copy of the mesh CA, with its signing key.
+        /// Servers without data continue with that CA. A secondary datacenter needs no copy.
+        ca_backup_secret: Option<String> {
+            default: "none", bounds: "a Secret's name", reload: Restart, example: r#""lictor-ca-backup""#
+        },
         /// Names the callers without a sidecar in logs and live traffic, also if they are refused.
         /// The servers need the permission to list pods in all namespaces.
         identify_callers: Option<bool> {

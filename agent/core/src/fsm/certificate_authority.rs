@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::{Rejection, Response};
 use crate::{
     feature_level::{
-        ACL_AND_CLUSTER_ID_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        ACL_AND_CLUSTER_ID_LEVEL, REBUILD_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL,
+        WRITTEN_FORM_LEVEL,
     },
     state::{
         CertificateAuthority, State, Topic,
@@ -70,6 +71,8 @@ pub enum CaCommand {
     Follow(FollowedCa),
     /// Keep a root trusted for a secondary datacenter. Has no effect if the root is not listed.
     HoldRoot(RootHold),
+    /// Initialize the CA from the backup of lost servers. Has no effect if it is already initialized.
+    Recover(CertificateAuthority),
 }
 
 /// The CA of a secondary datacenter that signs with an intermediate of the primary.
@@ -100,6 +103,7 @@ impl CaCommand {
             }
             Self::RenewIntermediate { .. } => VAULT_CA_LEVEL,
             Self::Follow(_) | Self::HoldRoot(_) => SHARED_CA_LEVEL,
+            Self::Recover(_) => REBUILD_LEVEL,
         }
     }
 
@@ -127,13 +131,21 @@ pub(super) fn apply(
             CertificateAuthority { cluster_id, config, roots, signing_key, ..Default::default() };
         return Response::Applied(initialize(state, change, ca));
     }
+    if let CaCommand::Recover(mut ca) = command {
+        for root in &mut ca.roots {
+            [root.create_index, root.modify_index] = [change.index; 2];
+        }
+        return Response::Applied(initialize(state, change, ca));
+    }
     if let CaCommand::Follow(followed) = command {
         return Response::Applied(follow(state, change, followed));
     }
     let Some(old) = &state.ca else { return Response::Rejected(Rejection::NoAuthority) };
     let mut ca = (**old).clone();
     let response = match command {
-        CaCommand::Initialize { .. } | CaCommand::Follow(_) => Response::Applied(false),
+        CaCommand::Initialize { .. } | CaCommand::Recover(_) | CaCommand::Follow(_) => {
+            Response::Applied(false)
+        }
         CaCommand::HoldRoot(hold) => Response::Applied(hold_root(&mut ca, hold)),
         CaCommand::Configure { config } => {
             // The leader's Vault task watches this topic.

@@ -206,7 +206,11 @@ fn remove_matching_intentions(
 
 /// Sets the Raft indexes of a normalized config entry and stores it. Does nothing if the entry is
 /// unchanged.
-fn upsert_config_entry(state: &mut State, change: &mut Change<'_>, mut entry: ConfigEntry) {
+pub(super) fn upsert_config_entry(
+    state: &mut State,
+    change: &mut Change<'_>,
+    mut entry: ConfigEntry,
+) {
     let mut created = change.index;
     if let Some(old) = state.config_entries.get(entry.kind(), entry.name()) {
         created = old.create_index();

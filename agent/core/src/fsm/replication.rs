@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Response};
 use crate::{
-    feature_level::PRIMARY_RESET_LEVEL,
+    feature_level::REBUILD_LEVEL,
     state::{
         Replication, ReplicationMode, State, Topic,
         config_entry::difference::EntryChange,
@@ -100,7 +100,7 @@ pub(super) fn apply(
     if let Some(EntryBatch { primary, position, changes, held_back, is_reset, .. }) = batch {
         if is_reset
             && replication.mode == ReplicationMode::Following
-            && state.cluster.feature_level >= PRIMARY_RESET_LEVEL
+            && state.cluster.feature_level >= REBUILD_LEVEL
         {
             replication.reset_at = Some(change.index);
         }

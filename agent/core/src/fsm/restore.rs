@@ -15,6 +15,8 @@
 //! - `index_floor` is the lowest index that any query reports. It is higher than any index reported
 //!   before the restore, so all blocking queries return.
 
+mod kubernetes;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -25,9 +27,9 @@ use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
         CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, GATEWAY_API_LEVEL, LARGE_STATE_LEVEL,
-        OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL, PRIMARY_RESET_LEVEL,
-        QUALIFIED_NAMES_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL,
-        VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL,
+        REBUILD_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL,
+        WRITTEN_FORM_LEVEL,
     },
     state::{
         GatewayRecords, ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
@@ -200,7 +202,7 @@ fn commit_restore(
     if state.cluster.feature_level < REPLICATION_LEVEL {
         saved.replication = Arc::default();
     }
-    if state.cluster.feature_level < PRIMARY_RESET_LEVEL {
+    if state.cluster.feature_level < REBUILD_LEVEL {
         Arc::make_mut(&mut saved.replication).reset_at = None;
     }
     if state.cluster.feature_level < GATEWAY_API_LEVEL {
@@ -215,6 +217,8 @@ fn commit_restore(
     saved.config_entries.clear_unsupported_fields(state.cluster.feature_level);
     let raft_index = state.raft_index();
     let index = state.index.max(saved.index + 1);
+    let replaced = state.clone();
+    let saved_at = (saved.cluster.id == state.cluster.id).then_some(saved.index);
     *state = State {
         index,
         index_offset: index - raft_index,
@@ -224,6 +228,12 @@ fn commit_restore(
         ..saved
     };
     let change = &mut Change::new(index, touched);
+    if state.cluster.feature_level >= REBUILD_LEVEL {
+        kubernetes::mark_heartbeats(state, change, &replaced);
+        if let Some(saved_at) = saved_at {
+            kubernetes::keep_remote_intentions(state, change, &replaced, saved_at);
+        }
+    }
     state.refresh_virtual_addresses(change);
     change.link_inputs.affects_all = true;
     state.update_links(change);

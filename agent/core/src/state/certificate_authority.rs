@@ -39,7 +39,7 @@ impl fmt::Debug for PrivateKeyPem {
 }
 
 /// The state of the mesh CA: its root certificates, configuration and signing key.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct CertificateAuthority {
     /// The UUID that identifies the mesh. The SPIFFE trust domain is `<cluster id>.consul`.
     pub cluster_id: String,

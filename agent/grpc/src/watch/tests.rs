@@ -5,11 +5,13 @@ use lictor_api::{
     mesh::v1::{UpstreamRequest, WatchResponse, watch_request::Subject},
     types::{
         config_entry::ConfigEntry,
-        rebuild::{REBUILDING_NOTE, synced_note},
+        rebuild::{INSTALLING_NOTE, synced_note},
     },
-    wire,
 };
-use lictor_core::fsm::{Command, ConfigEntryCommand};
+use lictor_core::{
+    fsm::{Command, ConfigEntryCommand},
+    state::heartbeat::placeholder,
+};
 use lictor_http::Peer;
 use lictor_runtime::accept::ConnectionLimiter;
 
@@ -112,16 +114,11 @@ async fn pod_gets_no_update_and_no_certificate_during_a_rebuild() {
     claim_web(shared, "shop").await;
     register_pod(shared).await;
     let set_note = async |note: &str| {
-        let json = format!(
-            r#"{{"Node":"east-operator","Address":"127.0.0.1",
-                "NodeMeta":{{"synthetic-node":"true","k8s-cluster":"east"}},
-                "Check":{{"CheckID":"kubernetes-operator","Name":"Operator","Notes":"{note}"}}}}"#
-        );
-        let command = Command::Register(Box::new(wire::from_slice(json.as_bytes()).unwrap()));
+        let command = Command::Register(placeholder("dc1", "east", note));
         shared.server().unwrap().propose(command).await.unwrap();
     };
     // An older operator writes no note.
-    for (holding, releasing) in [(REBUILDING_NOTE, &*synced_note(0)), (&*synced_note(7), "")] {
+    for (holding, releasing) in [(INSTALLING_NOTE, &*synced_note(0)), (&*synced_note(7), "")] {
         let mut updates = web_service_watch(shared, pod.clone());
         let requested = Some(Subject::Service("web".to_owned()));
         updates.watch.target = crate::subject::find(shared, &pod, requested, "").await.unwrap();

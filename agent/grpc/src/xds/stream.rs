@@ -144,6 +144,10 @@ async fn leaf_after(agent: Arc<Agent>, service: String, index: u64) -> Result<Le
     loop {
         match authority.service_leaf_certificate(&service, index, RENEWAL_WAIT).await {
             Ok(leaf) if leaf.modify_index == index => {}
+            // The peers do not get the roots of a restored CA until the rebuild ends.
+            Ok(_) if agent.require_rebuilt(&agent.store.snapshot()).is_err() => {
+                agent.wait_until_rebuilt().await
+            }
             Ok(leaf) => return Ok(leaf),
             Err(CaError::RateLimited) => tokio::time::sleep(SIGNING_RETRY_INTERVAL).await,
             Err(error) => return Err(mesh::status(error)),

@@ -11,7 +11,6 @@ use lictor_core::{
     fsm::{ClaimCommand, Command},
 };
 use lictor_mesh::rebuild;
-use lictor_server::Server;
 
 use super::{
     Context, HttpError, Request, Response,
@@ -27,7 +26,10 @@ pub(super) async fn status(cx: Context, _: Request) -> Result<Response, HttpErro
         caller.may(&Access::read_node(&heartbeat_node(name).into()))
     })?;
     let position = authorize_kubernetes_operator(&cx).is_ok().then(|| rebuild::position(&state));
-    let status = RebuildStatus { position, clusters: clusters.into_iter().collect() };
+    let role =
+        cx.agent.role.as_ref().filter(|_| cx.authorize(&Access::Operator { write: false }).is_ok());
+    let risks = role.map(|role| role.rebuild.risks()).unwrap_or_default();
+    let status = RebuildStatus { position, risks, clusters: clusters.into_iter().collect() };
     Ok(Response::json(&status)?.filtered(filtered))
 }
 
@@ -40,7 +42,9 @@ pub(super) async fn restore_claims(cx: Context, request: Request) -> Result<Resp
 }
 
 /// Rejects a request whose sender has cached a state that no longer exists.
-pub(crate) async fn check_position(server: &Server, json: &str) -> Result<(), HttpError> {
+pub(crate) async fn check_position(cx: Context, json: &str) -> Result<(), HttpError> {
+    authorize_kubernetes_operator(&cx)?;
+    let server = cx.server()?;
     let earlier: StatePosition = wire::from_slice(json.as_bytes()).map_err(HttpError::Decode)?;
     let continues = || rebuild::position(&server.store().snapshot()).continues(&earlier);
     if !continues() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use lictor_api::{server::v1, types::replication::DatacenterRole};
 use lictor_cluster::primary::{PrimaryProblem, ProbedServer, identity};
 use lictor_core::{
+    feature_level::REBUILD_LEVEL,
     fsm::{ReplicationCommand, replication::EntryBatch},
     state::replication::Position,
 };
@@ -88,7 +89,8 @@ impl Secondary {
             }
             if message.is_complete || wire::position(&message) != position {
                 position = wire::position(&message);
-                let is_reset = message.restored_at > state.replication.entries.index;
+                let is_reset = message.restored_at > state.replication.entries.index
+                    && state.cluster.feature_level >= REBUILD_LEVEL;
                 let is_large = message.is_complete;
                 let update = pool::run_if(is_large, || wire::decode_update(message, &state)).await;
                 let Some(wire::Update { changes, held_back }) = update else { return Ok(()) };

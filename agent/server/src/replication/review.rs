@@ -10,6 +10,7 @@ use lictor_api::{
 };
 use lictor_cluster::primary::{PrimaryProblem, check_history, identity};
 use lictor_core::{
+    feature_level::REBUILD_LEVEL,
     feature_level::REPLICATION_LEVEL,
     fsm::{ReplicationCommand, replication::EntryBatch},
     state::{ConfigEntries, State, config_entry::difference::has_same_effect},
@@ -68,8 +69,8 @@ impl Secondary {
             }
             let (entries, held_back) = wire::decode_complete(message, &state);
             let changes = entries.changes_since(&state.config_entries).collect();
-            let batch =
-                EntryBatch { revision, primary, position, changes, held_back, is_reset: true };
+            let is_reset = state.cluster.feature_level >= REBUILD_LEVEL;
+            let batch = EntryBatch { revision, primary, position, changes, held_back, is_reset };
             ReplicationCommand::Follow(batch)
         });
         self.commit(command.await).await?.ok_or(ReplicationError::OutdatedReview(LOCAL_CHANGE))?;

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 
 use lictor_api::{
     contract::{
-        CONSUL_PREFIX, META_K8S_CLUSTER, META_K8S_PINNED_SOURCES, META_K8S_RESOURCE,
+        META_K8S_CLUSTER, META_K8S_PINNED_SOURCES, META_K8S_RESOURCE, META_SOURCE_DATACENTER,
         META_SYNTHETIC_NODE,
     },
     names::fold,
@@ -23,9 +23,7 @@ use super::{conflict::Conflict, objects::Object, owner::Owner};
 use crate::{
     cluster::is_derived_name,
     config::Config,
-    contract::{
-        KUBERNETES, META_EXTERNAL_SOURCE, META_REVISION, META_SOURCE_DATACENTER, RESERVED_META,
-    },
+    contract::{KUBERNETES, META_EXTERNAL_SOURCE, META_REVISION, RESERVED_META},
     crds::REGISTRATION,
     servers::{Entry, RegisteredInstance},
 };
@@ -143,7 +141,7 @@ fn meta(object: &Object, config: &Config) -> Map<String, Value> {
     let mut meta = Map::new();
     let mut say = |key: &str, value: &str| drop(meta.insert(key.to_owned(), value.into()));
     say(META_EXTERNAL_SOURCE, KUBERNETES);
-    say(&source_datacenter_key(), &config.datacenter);
+    say(META_SOURCE_DATACENTER, &config.datacenter);
     say(META_K8S_CLUSTER, &config.cluster);
     say(META_K8S_RESOURCE, &object.resource());
     let pinned = object.resolved.iter().flat_map(|resolved| &resolved.pinned_sources);
@@ -155,10 +153,6 @@ fn meta(object: &Object, config: &Config) -> Map<String, Value> {
         say(META_K8S_PINNED_SOURCES, &pinned.join(","));
     }
     meta
-}
-
-fn source_datacenter_key() -> String {
-    format!("{CONSUL_PREFIX}{META_SOURCE_DATACENTER}")
 }
 
 /// Returns the creator of an entry, according to its metadata.
@@ -189,7 +183,7 @@ fn other_datacenter<'a>(entry: &'a Entry, config: &Config) -> Option<&'a str> {
     // External servers may be federated. The catalog is never replicated.
     let may_federate = config.servers.external || config.servers.federated;
     let is_shared = may_federate && matches!(entry, Entry::Config(_));
-    let source = entry.meta(&source_datacenter_key());
+    let source = entry.meta(META_SOURCE_DATACENTER);
     let is_other = !source.is_empty() && !source.eq_ignore_ascii_case(&config.datacenter);
     (is_shared && is_other).then_some(source)
 }

@@ -27,7 +27,9 @@ pub(super) async fn run<S: Servers>(context: Arc<Context<S>>, mut current: watch
     while current.wait_for(|is_current| *is_current).await.is_ok() {
         _ = timeout(PROGRESS_INTERVAL, context.rebuild.wait_for(Stage::Done)).await;
         if let Some(progress) = context.rebuild.describe() {
-            write(&context.servers, &plan::rebuild_marker(&config.cluster, progress)).await;
+            let marker =
+                plan::rebuild_marker(&config.cluster, progress, context.rebuild.has_lost_state());
+            write(&context.servers, &marker).await;
             continue;
         }
         let Ok(position) = context.fence.position().await else { continue };

@@ -11,7 +11,9 @@ use lictor_api::{
     error::chain,
     types::{
         claim::Claim,
-        rebuild::{NameOwners, StatePosition},
+        rebuild::{
+            CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, LastCompleteState, NameOwners, StatePosition,
+        },
     },
 };
 use serde::{Deserialize, Serialize};
@@ -25,7 +27,6 @@ use crate::{
     rebuild::KeptNames,
 };
 
-const KEY: &str = "checkpoint.json";
 /// The chart renders the ConfigMap empty, so tools that replace objects clear it.
 const REWRITE_INTERVAL: Duration = Duration::from_secs(60);
 /// Keeps a request below the servers' size limit.
@@ -34,8 +35,8 @@ const NAMES_PER_BATCH: usize = 1000;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Checkpoint {
-    /// `None` if no state was recorded yet.
-    pub(super) position: Option<StatePosition>,
+    #[serde(flatten)]
+    pub(super) state: LastCompleteState,
     owners: NameOwners,
     pub(super) pod_names: KeptNames,
 }
@@ -43,19 +44,22 @@ pub(super) struct Checkpoint {
 impl Checkpoint {
     /// Returns whether claims and config entries are the same at `position`.
     pub(super) fn has_policy_of(&self, position: &StatePosition) -> bool {
-        let own = self.position.clone().map(|it| StatePosition { index: position.index, ..it });
+        let own =
+            self.state.position.clone().map(|it| StatePosition { index: position.index, ..it });
         own.as_ref() == Some(position)
     }
 
     /// `claims` is `None` if they are unchanged. Returns whether the ConfigMap needs a write.
     pub(super) fn update(
         &mut self,
-        position: StatePosition,
+        state: LastCompleteState,
         claims: Option<Vec<Claim>>,
         pod_names: &KeptNames,
     ) -> bool {
-        let is_changed = claims.is_some() || self.pod_names != *pod_names;
-        self.position = Some(position);
+        let is_changed = claims.is_some()
+            || self.pod_names != *pod_names
+            || self.state.clusters != state.clusters;
+        self.state = state;
         self.pod_names.clone_from(pod_names);
         if let Some(claims) = claims {
             self.owners.clear();
@@ -84,18 +88,14 @@ impl Checkpoint {
     }
 }
 
-fn name(config: &Config) -> String {
-    format!("{}-checkpoint", config.fullname)
-}
-
 /// Retries until the API server responds. A missing or unreadable checkpoint counts as empty.
 pub(super) async fn load(client: &Client, config: &Config) -> Checkpoint {
     let api = Api::<ConfigMap>::namespaced(client.clone(), &config.namespace);
-    let (name, mut backoff) = (name(config), backoff());
+    let (name, mut backoff) = (CHECKPOINT_CONFIG_MAP, backoff());
     loop {
-        match api.get_opt(&name).await {
+        match api.get_opt(name).await {
             Ok(map) => {
-                let text = map.and_then(|map| map.data?.remove(KEY));
+                let text = map.and_then(|map| map.data?.remove(CHECKPOINT_KEY));
                 return serde_json::from_str(text.as_deref().unwrap_or("{}")).unwrap_or_else(|error| {
                     tracing::warn!(config_map = name, %error, "replacing an invalid checkpoint");
                     Checkpoint::default()
@@ -121,7 +121,8 @@ pub(super) async fn keep_saved(
     config: Arc<Config>,
     mut checkpoint: watch::Receiver<Checkpoint>,
 ) {
-    let (api, name) = (Api::<ConfigMap>::namespaced(client, &config.namespace), name(&config));
+    let (api, name) =
+        (Api::<ConfigMap>::namespaced(client, &config.namespace), CHECKPOINT_CONFIG_MAP);
     let (mut backoff, mut last_error, mut pause) =
         (backoff(), LastError::default(), REWRITE_INTERVAL);
     loop {
@@ -130,8 +131,8 @@ pub(super) async fn keep_saved(
             () = sleep(pause) => {}
         }
         let text = json!(*checkpoint.borrow_and_update()).to_string();
-        let patch = Patch::Merge(json!({"data": {KEY: text}}));
-        let Err(error) = api.patch(&name, &PatchParams::default(), &patch).await else {
+        let patch = Patch::Merge(json!({"data": {CHECKPOINT_KEY: text}}));
+        let Err(error) = api.patch(name, &PatchParams::default(), &patch).await else {
             backoff.reset_delay();
             (last_error, pause) = (LastError::default(), REWRITE_INTERVAL);
             continue;
@@ -157,6 +158,7 @@ mod tests {
     fn stored_form_is_stable() {
         let stored = json!({
             "Position": {"ClusterID": "a", "RestoredAt": 1, "Index": 9, "PolicyIndex": 5},
+            "Clusters": ["east"],
             "Owners": {"": {"consul": "service"}, "shop": {"*.shop": "administrator"}},
             "PodNames": {"shop/web-1": {"Service": "web.shop", "UID": "u"}},
         });

@@ -1,3 +1,5 @@
+mod kubernetes;
+
 use lictor_api::types::{
     catalog::{
         ConnectProxyConfig, NodeService, RegisterRequest, ServicePort, TransparentProxyConfig,

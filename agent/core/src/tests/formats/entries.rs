@@ -96,6 +96,7 @@ variants! { authority, AUTHORITY, CaCommand:
     CaCommand::RenewIntermediate { .. } => "Ca.RenewIntermediate",
     CaCommand::Follow(..) => "Ca.Follow",
     CaCommand::HoldRoot(..) => "Ca.HoldRoot",
+    CaCommand::Recover(..) => "Ca.Recover",
 }
 variants! { session, SESSION, SessionCommand:
     SessionCommand::Create(_) => "Session.Create",

@@ -100,6 +100,8 @@ pub(super) fn all_commands() -> Vec<Command> {
     script.push(Command::Cluster(ClusterCommand { id, feature_level }));
     push_observed_calls_sample(&mut script, "shop/batch", true);
     push_primary_reset_samples(&mut script);
+    let backup = script.state.ca.as_deref().unwrap().clone();
+    script.commands.push(Command::Ca(Box::new(CaCommand::Recover(backup))));
     script.commands
 }
 

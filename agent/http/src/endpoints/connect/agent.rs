@@ -54,8 +54,10 @@ pub(crate) async fn authorize(cx: Context, request: Request) -> Result<Response,
         return Response::json(&AuthorizeResponse { authorized: false, reason });
     }
     let default_allow = cx.agent.config.load().connect.default_allow;
+    cx.agent.wait_for_complete_state().await?;
     let state = cx.server()?.store().snapshot();
     cx.agent.require_intentions(&state)?;
+    cx.agent.require_rebuilt(&state)?;
     let decision = intention::decide(&state, source, &asked.target, default_allow);
     Response::json(&AuthorizeResponse { authorized: decision.allow, reason: decision.reason })
 }

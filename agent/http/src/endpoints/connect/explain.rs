@@ -80,6 +80,7 @@ pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Res
     }
     let (meta, state) = cx.read(&request, topics, |state| Box::new(State::clone(state))).await?;
     cx.authorize(&Access::read_service(&service))?;
+    cx.agent.require_rebuilt(&state)?;
     let resolution = match (&prepared, request.param(UPSTREAM_DATACENTER_PARAMETER)) {
         (Some((name, query)), _) => Resolution::PreparedQuery { name, query: &query.service },
         _ if request.has(DIRECT_PARAMETER) => {

@@ -145,6 +145,7 @@ pub(crate) async fn list_matching_intentions(
     authorize()?;
     // Proxies authorize connections with this list.
     cx.agent.require_intentions(&state)?;
+    cx.agent.require_rebuilt(&state)?;
     let entries = &state.config_entries;
     let found =
         BTreeMap::from_iter(names.iter().map(|(given, name)| (*given, matching(entries, name))));
@@ -166,8 +167,9 @@ pub(crate) async fn check_connection_allowed(
     }
     let default_allow = cx.agent.config.load().connect.default_allow;
     let (meta, allowed) = read(&cx, &request, |state| {
-        let decide = |()| intention::decide(state, &source, &destination, default_allow).allow;
-        cx.agent.require_intentions(state).map(decide)
+        cx.agent.require_intentions(state)?;
+        cx.agent.require_rebuilt(state)?;
+        Ok::<_, HttpError>(intention::decide(state, &source, &destination, default_allow).allow)
     })
     .await?;
     cx.authorize(&Access::read_service(&service))?;
@@ -191,6 +193,7 @@ async fn check_request_allowed(
     let (meta, state) = cx.read(request, topics, State::clone).await?;
     cx.authorize(&access)?;
     cx.agent.require_intentions(&state)?;
+    cx.agent.require_rebuilt(&state)?;
     let default_allow = cx.agent.config.load().connect.default_allow;
     let traffic = Traffic::Request(&mut sample);
     // Permissions can have many regular expressions, which are slow to compile.

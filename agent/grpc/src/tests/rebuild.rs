@@ -1,0 +1,126 @@
+//! Starts servers without data, beside the Kubernetes objects of their predecessors.
+
+use futures_util::FutureExt as _;
+use http::StatusCode;
+use lictor_api::{
+    contract::ROOTS_KEY,
+    mesh::AUTHORIZATION,
+    types::rebuild::{CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, RebuildRisk, synced_note},
+};
+use lictor_core::state::{CertificateAuthority, heartbeat::placeholder};
+use lictor_server::rebuild::StartupCheck;
+use lictor_testing::kubernetes::{client, failure, in_kubernetes, objects, token};
+use serde_json::{Value, json};
+use tonic::metadata::MetadataMap;
+
+use super::*;
+
+const BACKUP: &str = "backup";
+
+async fn start_server() -> Running {
+    let source = Source { node_name: Some("agent-one".into()), ..Source::default() };
+    let mut config = lictor_config::build(source, true, Vec::new()).unwrap();
+    config.listen = Listen::default();
+    (config.server_port, config.serf_lan_port, config.serf_wan_port) = (0, 0, 0);
+    in_kubernetes(&mut config);
+    config.kubernetes.as_mut().unwrap().ca_backup_secret = Some(BACKUP.to_owned());
+    Running::start_with_kubernetes(|| Ok(client()), config, &[]).await.unwrap()
+}
+
+fn set_object(name: &str, object: Value) {
+    objects().lock().unwrap().insert(name.to_owned(), object);
+}
+
+fn object(name: &str) -> Value {
+    objects().lock().unwrap().get(name).cloned().unwrap_or_default()
+}
+
+async fn wait_until(condition: impl Fn() -> bool) {
+    let mut polls = tokio::time::interval(Duration::from_millis(10));
+    let met = async {
+        while !condition() {
+            polls.tick().await;
+        }
+    };
+    timeout(Duration::from_secs(30), met).await.unwrap();
+}
+
+/// Waits until the roots are published, and the backup differs from `earlier`.
+async fn saved_ca(server: &Running, earlier: &Value) -> Arc<CertificateAuthority> {
+    let ca = server.agent().authority().unwrap().current_ca().await.unwrap();
+    wait_until(|| object("roots")["data"][ROOTS_KEY] == ca.bundle_pem()).await;
+    wait_until(|| object(BACKUP) != *earlier).await;
+    ca
+}
+
+#[tokio::test]
+async fn empty_server_waits_for_every_cluster_of_the_checkpoint() {
+    set_object(CHECKPOINT_CONFIG_MAP, failure(StatusCode::INTERNAL_SERVER_ERROR));
+    let server = start_server().await;
+    let (agent, token) = (server.agent().clone(), token("shop", "web"));
+    // Only pods wait for an unreadable checkpoint.
+    agent.wait_for_complete_state().await.unwrap();
+    agent.kubernetes.as_ref().unwrap().identify(&token).await.unwrap();
+    let mut metadata = MetadataMap::new();
+    metadata.insert(AUTHORIZATION, format!("Bearer {token}").parse().unwrap());
+    let mut pod = Box::pin(identity::identify(&agent, &metadata, None));
+    assert!(pod.as_mut().now_or_never().is_none());
+
+    let saved = json!({"Position": {"ClusterID": "lost"}, "Clusters": ["east", "west"]});
+    set_object(CHECKPOINT_CONFIG_MAP, json!({"data": {CHECKPOINT_KEY: saved.to_string()}}));
+    pod.await.unwrap();
+    for cluster in ["east", "west"] {
+        let error = agent.require_rebuilt(&agent.store.snapshot()).unwrap_err().to_string();
+        assert!(error.contains(cluster), "{error}");
+        let heartbeat = Command::Register(placeholder("dc1", cluster, &synced_note(0)));
+        agent.server().unwrap().propose(heartbeat).await.unwrap();
+    }
+    agent.wait_for_complete_state().await.unwrap();
+    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn role_of_an_older_chart_holds_no_pod_and_is_reported() {
+    set_object(CHECKPOINT_CONFIG_MAP, failure(StatusCode::FORBIDDEN));
+    let server = start_server().await;
+    server.agent().wait_for_startup_check(StartupCheck::Done).await.unwrap();
+    let risks = server.agent().role.as_ref().unwrap().rebuild.risks();
+    assert!(matches!(risks[..], [RebuildRisk::UnreadableCheckpoint { .. }]), "{risks:?}");
+    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn empty_server_recovers_the_ca_only_from_a_current_backup() {
+    let server = start_server().await;
+    let first = saved_ca(&server, &Value::Null).await;
+    let (outdated, key) = (object(BACKUP), KeyPair::generate().unwrap().serialize_pem());
+    let authority = server.agent().authority().unwrap();
+    authority.update_ca_config(first.config.clone(), Some(&key), None, false).await.unwrap();
+    let rotated = saved_ca(&server, &outdated).await;
+    server.shutdown().await;
+
+    for (backup, is_recovered) in [(object(BACKUP), true), (outdated, false)] {
+        set_object(BACKUP, backup);
+        let server = start_server().await;
+        let ca = server.agent().authority().unwrap().current_ca().await.unwrap();
+        let is_same = [
+            ca.trust_domain() == rotated.trust_domain(),
+            ca.bundle_pem() == rotated.bundle_pem(),
+            ca.signing_key == rotated.signing_key,
+        ];
+        assert_eq!(is_same, [is_recovered; 3]);
+        server.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn damaged_backup_is_kept_and_stops_a_new_ca() {
+    let damaged = json!({"data": {"ca": "AAAA"}});
+    set_object(BACKUP, damaged.clone());
+    let server = start_server().await;
+    let created = server.agent().authority().unwrap().initialize_ca(&<_>::default()).await;
+    let error = created.unwrap_err().to_string();
+    assert!(error.contains("Secret backup: it is damaged"), "{error}");
+    assert_eq!(object(BACKUP), damaged);
+    server.shutdown().await;
+}

@@ -1,0 +1,63 @@
+//! Withholds decisions about traffic while the state may lack the denies that Kubernetes defines.
+
+use std::time::Duration;
+
+use lictor_core::state::{State, WatchSet};
+use lictor_server::rebuild::StartupCheck;
+use tokio::time::timeout;
+
+use crate::Agent;
+
+/// Outlasts an ordinary rebuild, and one timeout of the Kubernetes API server.
+const MAX_WAIT: Duration = Duration::from_secs(6);
+
+/// Retryable.
+#[derive(Debug, thiserror::Error)]
+pub enum IncompleteState {
+    #[error(
+        "the servers wait for the operator of Kubernetes cluster {0} to rebuild their state; if this \
+         persists, run lictor doctor"
+    )]
+    Rebuilding(String),
+    #[error(
+        "this server has not compared its data with the checkpoint in Kubernetes yet; if this \
+         persists, run lictor doctor"
+    )]
+    Unchecked,
+}
+
+impl Agent {
+    /// Returns a cluster for which all proxies must wait. `topics` then watches for its progress.
+    pub fn awaited_cluster<'a>(&self, state: &'a State, topics: &mut WatchSet) -> Option<&'a str> {
+        self.role.as_ref()?.rebuild.awaited_cluster(state, topics)
+    }
+
+    pub fn require_rebuilt(&self, state: &State) -> Result<(), IncompleteState> {
+        let awaited = self.awaited_cluster(state, &mut WatchSet::default());
+        awaited.map_or(Ok(()), |cluster| Err(IncompleteState::Rebuilding(cluster.to_owned())))
+    }
+
+    pub async fn wait_until_rebuilt(&self) {
+        let is_rebuilt = |state: &State, topics: &mut WatchSet| {
+            self.awaited_cluster(state, topics).is_none().then_some(())
+        };
+        self.store.wait_for(is_rebuilt).await;
+    }
+
+    pub async fn wait_for_startup_check(
+        &self,
+        progress: StartupCheck,
+    ) -> Result<(), IncompleteState> {
+        let Some(role) = &self.role else { return Ok(()) };
+        let checked = Box::pin(timeout(MAX_WAIT, role.rebuild.wait_for(progress))).await;
+        checked.map_err(|_| IncompleteState::Unchecked)
+    }
+
+    /// Waits briefly for a state that a workload outside Kubernetes may follow. Such a workload must
+    /// not depend on the Kubernetes API server.
+    pub async fn wait_for_complete_state(&self) -> Result<(), IncompleteState> {
+        self.wait_for_startup_check(StartupCheck::Postponed).await?;
+        _ = Box::pin(timeout(MAX_WAIT, self.wait_until_rebuilt())).await;
+        self.require_rebuilt(&self.store.snapshot())
+    }
+}

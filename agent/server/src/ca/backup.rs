@@ -1,0 +1,80 @@
+//! Keeps a copy of the CA in a Kubernetes Secret, so that running pods still trust each other and the
+//! servers after the loss of all volumes.
+//!
+//! The copy is a snapshot of a state that has only the CA. An encrypted signing key stays encrypted.
+
+use std::sync::Arc;
+
+use lictor_api::{contract::ROOTS_KEY, error::chain};
+use lictor_auth::kubernetes::Kubernetes;
+use lictor_core::{
+    feature_level::REBUILD_LEVEL,
+    fsm::CaCommand,
+    state::{CertificateAuthority, State},
+};
+
+use super::{CaError, MeshCa};
+
+impl MeshCa {
+    #[must_use]
+    pub fn with_kubernetes(self, kubernetes: Option<Arc<Kubernetes>>) -> Self {
+        Self { kubernetes, ..self }
+    }
+
+    /// A secondary datacenter gets a new intermediate from its primary instead.
+    fn backup_secret(&self) -> Option<(&Kubernetes, &str)> {
+        let kubernetes =
+            self.kubernetes.as_deref().filter(|_| self.primary_datacenter.is_none())?;
+        Some((kubernetes, kubernetes.ca_backup_secret()?))
+    }
+
+    pub(crate) fn has_backup(&self) -> bool {
+        self.backup_secret().is_some()
+    }
+
+    pub(crate) async fn save_backup(&self, ca: Arc<CertificateAuthority>) -> Result<(), CaError> {
+        let Some((kubernetes, secret)) = self.backup_secret() else { return Ok(()) };
+        let mut state = Box::<State>::default();
+        state.ca = Some(ca);
+        let backup = state.to_snapshot().map_err(failure(secret))?;
+        if kubernetes.read_ca_backup(secret).await.map_err(failure(secret))?.as_ref()
+            != Some(&backup)
+        {
+            kubernetes.write_ca_backup(secret, backup).await.map_err(failure(secret))?;
+        }
+        Ok(())
+    }
+
+    /// Initializes the CA from its backup. Returns false if there is no current backup.
+    ///
+    /// An unusable backup is an error, because a new CA would overwrite it.
+    pub(super) async fn recover_from_backup(&self) -> Result<bool, CaError> {
+        let Some((kubernetes, secret)) = self.backup_secret() else { return Ok(false) };
+        let Some(backup) = kubernetes.read_ca_backup(secret).await.map_err(failure(secret))? else {
+            return Ok(false);
+        };
+        let unusable = |problem: String| CaError::Backup {
+            secret: secret.to_owned(),
+            problem: format!("{problem}; to create a new CA instead, remove the Secret's data"),
+        };
+        // A decoding error could quote the key.
+        let ca = State::read_snapshot(&mut backup.as_slice()).ok().and_then(|state| state.ca);
+        let ca = ca.ok_or_else(|| unusable("it is damaged, or from a newer version".to_owned()))?;
+        let published = kubernetes.read_config_map(kubernetes.roots_config_map(), ROOTS_KEY).await;
+        // An outdated backup could bring back a root that was removed as compromised.
+        if published.map_err(failure(secret))?.is_some_and(|roots| roots != ca.bundle_pem()) {
+            tracing::warn!(secret, "ignoring the CA backup, because the published roots differ");
+            return Ok(false);
+        }
+        self.decrypt_signing_key(&ca).map_err(|error| unusable(error.to_string()))?;
+        self.server.wait_for_feature_level(REBUILD_LEVEL).await?;
+        if self.propose(CaCommand::Recover(Arc::unwrap_or_clone(ca))).await? {
+            tracing::info!(secret, "CA recovered from its backup");
+        }
+        Ok(true)
+    }
+}
+
+fn failure<E: std::error::Error + 'static>(secret: &str) -> impl FnOnce(E) -> CaError {
+    |error| CaError::Backup { secret: secret.to_owned(), problem: chain(&error) }
+}

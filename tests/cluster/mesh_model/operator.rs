@@ -1,0 +1,66 @@
+//! Plays the part of the Kubernetes operator in a rebuild of the primary datacenter.
+
+use std::time::Duration;
+
+use harness::wait::pause;
+use lictor_api::types::rebuild::{
+    HEARTBEAT_CHECK, REBUILD_PATH, REBUILDING_NOTE, heartbeat_node, synced_note,
+};
+use serde_json::json;
+
+use super::{
+    deployment::{Deployment, put},
+    model::{Access, Model},
+    topology::Dc,
+};
+use crate::federation::{MANAGEMENT_TOKEN, entries, get, wait_for};
+
+/// Every flow makes calls within this time, so a proxy that follows the snapshot is caught.
+const OPERATOR_DELAY: Duration = Duration::from_secs(2);
+
+/// The snapshot reverses every intention, and no call may show that.
+pub(super) fn restore_and_rebuild(mesh: &mut Deployment, model: &Model) {
+    let mut reversed = model.clone();
+    for access in reversed.config.intentions.values_mut() {
+        *access = if *access == Access::Allow { Access::Deny } else { Access::Allow };
+    }
+    write_heartbeat(mesh, model, REBUILDING_NOTE);
+    mesh.write_entries(&reversed);
+    run_snapshot_command(mesh, model, "save");
+    complete(mesh, model);
+
+    run_snapshot_command(mesh, model, "restore");
+    // This changes nothing on the servers, but tells `mesh` what they have.
+    mesh.write_entries(&reversed);
+    pause(OPERATOR_DELAY);
+    complete(mesh, model);
+    wait_for("replication after the rebuild", || {
+        let [primary, secondary] = Dc::ALL.map(|dc| entries(mesh.server(model, dc)));
+        (primary? == secondary?).then_some(()).ok_or_else(|| "the entries differ".to_owned())
+    });
+}
+
+fn complete(mesh: &mut Deployment, model: &Model) {
+    mesh.write_entries(model);
+    let status = wait_for("the position", || get(mesh.server(model, Dc::Dc1), REBUILD_PATH));
+    write_heartbeat(mesh, model, &synced_note(status["Position"]["RestoredAt"].as_u64().unwrap()));
+}
+
+fn write_heartbeat(mesh: &Deployment, model: &Model, note: &str) {
+    let request = json!({
+        "Node": heartbeat_node("east"), "Address": "127.0.0.1",
+        "NodeMeta": {"synthetic-node": "true", "k8s-cluster": "east"},
+        "Check": {"CheckID": HEARTBEAT_CHECK, "Name": "Operator", "Status": "passing", "Notes": note},
+    });
+    put(mesh.server(model, Dc::Dc1), "/v1/catalog/register", &request);
+}
+
+fn run_snapshot_command(mesh: &Deployment, model: &Model, verb: &str) {
+    let server = mesh.server(model, Dc::Dc1);
+    let file = server.dir().join("reversed.snap");
+    let command = format!("consul snapshot {verb} -token {MANAGEMENT_TOKEN} {}", file.display());
+    wait_for(&command, || {
+        let output = server.sh(&command);
+        output.status.success().then_some(()).ok_or_else(|| format!("{output:?}"))
+    });
+}
