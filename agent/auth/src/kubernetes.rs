@@ -61,6 +61,16 @@ pub enum KubernetesError {
 }
 
 impl KubernetesError {
+    /// Returns the cause without the dump of the API server's response.
+    pub fn summary(&self) -> String {
+        if let Self::Api(error) = self
+            && let kube::Error::Api(status) = &**error
+        {
+            return status.message.clone();
+        }
+        lictor_api::error::chain(self)
+    }
+
     /// Returns the HTTP status if the API server rejected the request.
     pub fn status(&self) -> Option<u16> {
         let Self::Api(error) = self else { return None };

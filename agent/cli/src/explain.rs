@@ -18,6 +18,7 @@ mod hops;
 mod judge;
 mod naming;
 mod pods;
+mod rebuild;
 mod remote;
 mod remote_facts;
 mod replication;
@@ -190,11 +191,13 @@ impl ExplainCommand {
         if has_leader {
             Box::pin(hop_facts::gather(config, &mut facts)).await;
             Box::pin(envoy_facts::gather(client, &mut facts)).await;
-            let (report, ()) = tokio::join!(
+            let (report, awaited_cluster, ()) = tokio::join!(
                 Box::pin(fetch_report(client)),
+                Box::pin(rebuild::fetch_awaited_cluster(client)),
                 Box::pin(evidence::gather(client, &mut facts)),
             );
             facts.replication = report.ok().flatten();
+            facts.awaited_cluster = awaited_cluster;
         }
         Ok(facts)
     }
@@ -284,6 +287,7 @@ impl ExplainCommand {
             unapplied,
             mtls,
             replication: None,
+            awaited_cluster: None,
             shown: BTreeMap::new(),
             failures,
             are_sidecars_given: !self.sidecar.is_empty(),

@@ -13,8 +13,8 @@ use lictor_api::{
         claim::{Claim, ClaimChanges, ClaimedBy},
         health::HealthCheck,
         rebuild::{
-            AWAITING_NOTE, HEARTBEAT_CHECK, INSTALLING_NOTE, NameOwners, ONLY_IN_SNAPSHOT_NOTE,
-            REBUILDING_NOTE, RebuildState, StatePosition, synced_note,
+            AWAITING_NOTE, HEARTBEAT_CHECK, INSTALLING_NOTE, NameOwners, REBUILDING_NOTE,
+            RebuildState, StatePosition, UNCONFIRMED_NOTE, synced_note,
         },
     },
 };
@@ -71,7 +71,7 @@ fn cluster_state(state: &State, check: &HealthCheck) -> RebuildState {
     match check.notes.as_str() {
         REBUILDING_NOTE => RebuildState::Rebuilding { progress: check.output.clone() },
         INSTALLING_NOTE => RebuildState::Installing { progress: check.output.clone() },
-        ONLY_IN_SNAPSHOT_NOTE => RebuildState::OnlyInSnapshot,
+        UNCONFIRMED_NOTE => RebuildState::Unconfirmed,
         // COMPAT: an older operator writes no note, so its next heartbeat ends the wait.
         "" if check.modify_index > restored_at(state) => RebuildState::Synced,
         note if note == synced_note(restored_at(state)) => RebuildState::Synced,
@@ -144,7 +144,7 @@ mod tests {
             ("west", "", [false; 3]),
             ("west", REBUILDING_NOTE, [true; 3]),
             ("west", INSTALLING_NOTE, [false, true, false]),
-            ("west", ONLY_IN_SNAPSHOT_NOTE, [false, true, false]),
+            ("west", UNCONFIRMED_NOTE, [false, true, false]),
         ] {
             write_heartbeat(&mut state, cluster, note);
             assert_eq!(held(&state), expected, "{cluster} {note}");

@@ -14,11 +14,10 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use lictor_api::{
-    error::chain,
     query::Consistency,
     types::rebuild::{
         AWAITING_NOTE, CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, LastCompleteState, RebuildRisk,
-        RebuildState, StatePosition,
+        RebuildState, StatePosition, UNCONFIRMED_NOTE, synced_note,
     },
 };
 use lictor_auth::kubernetes::{Kubernetes, KubernetesError};
@@ -154,14 +153,20 @@ impl RebuildMonitor {
                 continue;
             }
             let saved = server.store().snapshot().ca.clone();
-            if let Some(ca) = saved.clone() {
-                let error = authority.save_backup(ca).await.err().map(|it| it.to_string());
-                if error.is_some() && self.ca_risk.load().is_none() {
-                    tracing::warn!(error, "failed to back up the CA, retrying");
+            let error = match saved.clone() {
+                Some(ca) => authority.save_backup(ca).await.err(),
+                None => authority.read_backup().await.err(),
+            };
+            let risk = error.map(|it| it.to_string()).map(|error| {
+                if self.ca_risk.load().is_none() {
+                    tracing::warn!(error, "the CA backup has failed, retrying");
                 }
-                self.ca_risk
-                    .store(error.map(|error| Arc::new(RebuildRisk::FailedCaBackup { error })));
-            }
+                match saved {
+                    Some(_) => RebuildRisk::FailedCaBackup { error },
+                    None => RebuildRisk::UnusableCaBackup { error },
+                }
+            });
+            self.ca_risk.store(risk.map(Arc::new));
             let changed = server.store().wait_for(|state: &State, topics: &mut WatchSet| {
                 topics.add(Topic::Roots);
                 (state.ca != saved).then_some(())
@@ -176,7 +181,7 @@ fn pause(risk: &ArcSwapOption<RebuildRisk>) -> Duration {
 }
 
 fn unreadable(error: &KubernetesError) -> RebuildRisk {
-    RebuildRisk::UnreadableCheckpoint { error: chain(error) }
+    RebuildRisk::UnreadableCheckpoint { error: error.summary() }
 }
 
 fn checkpoint_risk(
@@ -203,7 +208,7 @@ async fn mark_lost_clusters(
     datacenter: &str,
     saved: &LastCompleteState,
 ) -> Result<(), ServerError> {
-    let Some(position) = &saved.position else { return Ok(()) };
+    let Some(position) = &saved.position else { return mark_unconfirmed(server, datacenter).await };
     let is_current = || rebuild::position(&server.store().snapshot()).has_reached(position);
     if !is_current() {
         // This server may only lag behind the leader.
@@ -223,6 +228,22 @@ async fn mark_lost_clusters(
                 "the state was lost or rolled back; proxies wait for the operator"
             );
         }
+    }
+    server.barrier(Consistency::Consistent).await
+}
+
+/// Without a checkpoint, only an operator can tell whether the state is current.
+async fn mark_unconfirmed(server: &Server, datacenter: &str) -> Result<(), ServerError> {
+    server.barrier(Consistency::Consistent).await?;
+    let state = server.store().snapshot();
+    // COMPAT: an older operator writes no note and no checkpoint.
+    let note = synced_note(rebuild::position(&state).restored_at);
+    let synced = state.heartbeats().filter(|it| it.check.notes == note);
+    for cluster in Vec::from_iter(synced.map(|it| it.cluster)) {
+        server
+            .propose(Command::Register(placeholder(datacenter, cluster, UNCONFIRMED_NOTE)))
+            .await?;
+        tracing::warn!(cluster, "the checkpoint is missing or invalid; pods wait for the operator");
     }
     server.barrier(Consistency::Consistent).await
 }

@@ -102,7 +102,8 @@ impl Monitor<'_> {
         }
         // The writes of an interrupted rebuild can hide a rollback.
         let has_lost_state = is_replaced
-            || saved.state.position.is_some() && state.is_some()
+            || saved.state.position.is_some()
+                && state.is_some_and(|it| *it != RebuildState::Unconfirmed)
             || state.is_some_and(RebuildState::holds_all_proxies);
         rebuild.start(has_lost_state);
         let progress = rebuild.describe().unwrap_or_default();
@@ -127,10 +128,14 @@ impl Monitor<'_> {
             sleep(POLL_INTERVAL).await;
             let Ok(status) = self.servers.rebuild_status().await else { continue };
             let positions = status.position.as_ref().zip(last.as_ref());
-            // A server can detect a rollback from the checkpoint of another cluster.
+            // A starting server can ask for a rebuild, because its checkpoint can differ from this one.
             let own = status.clusters.get(&self.context.config.cluster);
             if positions.is_some_and(|(now, last)| {
-                !now.continues(last) || own == Some(&RebuildState::AwaitingOperator)
+                !now.continues(last)
+                    || matches!(
+                        own,
+                        Some(RebuildState::AwaitingOperator | RebuildState::Unconfirmed)
+                    )
             }) {
                 return;
             }
@@ -157,7 +162,7 @@ impl Monitor<'_> {
             fenced.rebuild_status().await?;
         }
         let pod_names = self.context.kept_names.borrow();
-        clusters.retain(|_, state| *state != RebuildState::OnlyInSnapshot);
+        clusters.retain(|_, state| *state != RebuildState::Unconfirmed);
         let state = LastCompleteState {
             position: Some(position),
             clusters: clusters.into_keys().collect(),

@@ -58,6 +58,9 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     cluster.kubectl(&[&servers[..], &["1"]].concat());
     cluster.kubectl(&["-n", SYSTEM, "rollout", "status", servers[3], "--timeout=90s"]);
     wait_for_text("all proxies wait for Kubernetes cluster", || Ok(doctor(cluster)));
+    wait_for_text(": the servers are rebuilding", || {
+        Ok(cluster.lictor(&["explain", "web", "api"]).unwrap_or_else(|output| output))
+    });
     cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR, "--replicas=1"]);
     wait_for_rebuild(cluster, &names);
     wait_for_text("All registered proxies report (4)", || {

@@ -22,8 +22,8 @@ pub const REBUILDING_NOTE: &str = "rebuilding";
 pub const INSTALLING_NOTE: &str = "installing";
 /// See [`RebuildState::AwaitingOperator`].
 pub const AWAITING_NOTE: &str = "awaiting the operator";
-/// See [`RebuildState::OnlyInSnapshot`].
-pub const ONLY_IN_SNAPSHOT_NOTE: &str = "only in the snapshot";
+/// See [`RebuildState::Unconfirmed`].
+pub const UNCONFIRMED_NOTE: &str = "unconfirmed";
 
 /// The operator writes this ConfigMap in the release's namespace, and the servers read it.
 pub const CHECKPOINT_CONFIG_MAP: &str = "lictor-checkpoint";
@@ -69,7 +69,7 @@ pub struct LastCompleteState {
     pub clusters: BTreeSet<String>,
 }
 
-/// A reason why a future rebuild could be incomplete.
+/// A reason why a rebuild could be incomplete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "Risk", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
 pub enum RebuildRisk {
@@ -78,6 +78,10 @@ pub enum RebuildRisk {
     },
     OutdatedCheckpoint,
     FailedCaBackup {
+        error: String,
+    },
+    /// Keeps empty servers from getting a CA.
+    UnusableCaBackup {
         error: String,
     },
     /// A risk that a newer server reports.
@@ -99,8 +103,9 @@ pub enum RebuildState {
     Installing {
         progress: String,
     },
-    /// The servers did not know the cluster before a restore.
-    OnlyInSnapshot,
+    /// The servers did not know the cluster before a restore, or have started without a checkpoint.
+    /// The cluster may no longer exist.
+    Unconfirmed,
 }
 
 impl RebuildState {

@@ -4,7 +4,7 @@ use lictor_api::types::rebuild::{
     CHECKPOINT_CONFIG_MAP, RebuildRisk, RebuildState, RebuildStatus, heartbeat_node,
 };
 
-use crate::diagnosis::{Finding, Verdict, one_line, traffic::Evidence};
+use crate::diagnosis::{Finding, Verdict, one_line, reported_line, traffic::Evidence};
 
 const SUBJECT: &str = "rebuild";
 const CHECK_OPERATOR: &str = "check that the operator runs and reaches the servers";
@@ -15,20 +15,21 @@ pub(super) fn findings(status: &Evidence<RebuildStatus>, has_operator: bool) -> 
         Ok(None) => return Vec::new(),
         Err(missing) => return vec![Finding::unknown(SUBJECT, missing)],
     };
-    if has_operator && !status.is_filtered && status.value.clusters.is_empty() {
-        let text = "the operator has not synced these servers, so pods get no configuration";
-        return vec![Finding::new(Verdict::Broken, SUBJECT, text, CHECK_OPERATOR)];
-    }
     let RebuildStatus { clusters, risks, .. } = &status.value;
-    let waiting = clusters.iter().filter_map(|(cluster, state)| cluster_finding(cluster, state));
-    waiting.chain(risks.iter().map(risk_finding)).collect()
+    let mut findings = Vec::from_iter(risks.iter().map(risk_finding));
+    if has_operator && !status.is_filtered && clusters.is_empty() {
+        let text = "the operator has not synced these servers, so they may lack its intentions";
+        findings.push(Finding::new(Verdict::Broken, SUBJECT, text, CHECK_OPERATOR));
+    }
+    findings.extend(clusters.iter().filter_map(|(cluster, state)| cluster_finding(cluster, state)));
+    findings
 }
 
 fn cluster_finding(cluster: &str, state: &RebuildState) -> Option<Finding> {
     let (cause, fix) = match state {
         RebuildState::Synced => return None,
-        RebuildState::AwaitingOperator | RebuildState::OnlyInSnapshot => (
-            "its operator has not rebuilt the lost or restored state".to_owned(),
+        RebuildState::AwaitingOperator | RebuildState::Unconfirmed => (
+            "its operator has not rebuilt the servers' state".to_owned(),
             format!(
                 "{CHECK_OPERATOR}; if the cluster is gone, deregister the node {} as \
                  docs/kubernetes/rebuild.md shows",
@@ -60,12 +61,21 @@ fn risk_finding(risk: &RebuildRisk) -> Finding {
         RebuildRisk::OutdatedCheckpoint => (
             format!(
                 "the ConfigMap {CHECKPOINT_CONFIG_MAP} is missing or outdated, so a rebuild could \
-                 change service names"
+                 lift denies or change service names"
             ),
             "check that the operator runs, and read its log; helm upgrade restores the ConfigMap",
         ),
         RebuildRisk::FailedCaBackup { error } => {
             (one_line(error), "helm upgrade restores the Secret and the servers' permissions")
+        }
+        RebuildRisk::UnusableCaBackup { error } => {
+            let text = format!("the servers have no CA: {}", reported_line(error));
+            return Finding::new(
+                Verdict::Broken,
+                SUBJECT,
+                text,
+                "see docs/kubernetes/rebuild.md#keep-the-ca",
+            );
         }
         RebuildRisk::Unknown => {
             ("the servers report an unknown risk".to_owned(), "use the CLI of the servers' version")
@@ -85,9 +95,9 @@ mod tests {
     fn each_incomplete_state_is_broken() {
         for (clusters, has_operator, expected) in [
             (json!({}), false, None),
-            (json!({}), true, Some("get no configuration")),
+            (json!({}), true, Some("lack its intentions")),
             (json!({"east": {"State": "synced"}}), true, None),
-            (json!({"east": {"State": "awaiting-operator"}}), false, Some("restored state")),
+            (json!({"east": {"State": "awaiting-operator"}}), false, Some("servers' state")),
             (json!({"east": {"State": "rebuilding", "Progress": "routes"}}), true, Some("routes")),
         ] {
             let value = serde_json::from_value(json!({"Clusters": clusters})).unwrap();

@@ -13,7 +13,9 @@ use super::{
     authorization, catalog, connection, envoy,
     facts::ExplainFacts,
     gateway::{self, LISTENER},
-    hops, naming, pods, remote,
+    hops, naming, pods,
+    rebuild::rebuild_finding,
+    remote,
     replication::replication_finding,
     routing::{self, DestinationShare},
     service_backend, traffic,
@@ -34,6 +36,9 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     let mut findings: Vec<Finding> = server_outage_finding(facts).into_iter().collect();
     if !findings.is_empty() && facts.destination.endpoints.is_err() {
         return findings;
+    }
+    if let Some(cluster) = &facts.awaited_cluster {
+        return vec![rebuild_finding(cluster)];
     }
     if let Some(finding) = replication_finding(facts) {
         // Without a copy of the entries, the later steps would describe only the defaults.

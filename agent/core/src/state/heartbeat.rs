@@ -43,7 +43,7 @@ pub fn placeholder(datacenter: &str, cluster: &str, note: &str) -> Box<RegisterR
         name: "Kubernetes Operator".to_owned(),
         status: CheckStatus::Critical,
         notes: note.to_owned(),
-        output: "no heartbeat since the servers' state was lost or rolled back".to_owned(),
+        output: "the operator has not confirmed the servers' state".to_owned(),
         ..HealthCheck::default()
     };
     Box::new(RegisterRequest {

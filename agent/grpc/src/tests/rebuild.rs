@@ -5,7 +5,9 @@ use http::StatusCode;
 use lictor_api::{
     contract::ROOTS_KEY,
     mesh::AUTHORIZATION,
-    types::rebuild::{CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, RebuildRisk, synced_note},
+    types::rebuild::{
+        CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, RebuildRisk, RebuildState, synced_note,
+    },
 };
 use lictor_core::state::{CertificateAuthority, heartbeat::placeholder};
 use lictor_server::rebuild::StartupCheck;
@@ -80,6 +82,24 @@ async fn empty_server_waits_for_every_cluster_of_the_checkpoint() {
 }
 
 #[tokio::test]
+async fn pods_wait_for_their_operator_if_the_checkpoint_is_damaged() {
+    set_object(CHECKPOINT_CONFIG_MAP, failure(StatusCode::INTERNAL_SERVER_ERROR));
+    let server = start_server().await;
+    for (cluster, note) in [("current", &*synced_note(0)), ("older", "")] {
+        let heartbeat = Command::Register(placeholder("dc1", cluster, note));
+        server.agent().server().unwrap().propose(heartbeat).await.unwrap();
+    }
+    set_object(CHECKPOINT_CONFIG_MAP, json!({"data": {CHECKPOINT_KEY: "{bad"}}));
+    server.agent().wait_for_startup_check(StartupCheck::Done).await.unwrap();
+    let clusters = lictor_mesh::rebuild::clusters(&server.agent().store.snapshot());
+    assert_eq!(
+        Vec::from_iter(clusters.into_values()),
+        [RebuildState::Unconfirmed, RebuildState::Synced]
+    );
+    server.shutdown().await;
+}
+
+#[tokio::test]
 async fn role_of_an_older_chart_holds_no_pod_and_is_reported() {
     set_object(CHECKPOINT_CONFIG_MAP, failure(StatusCode::FORBIDDEN));
     let server = start_server().await;
@@ -121,6 +141,8 @@ async fn damaged_backup_is_kept_and_stops_a_new_ca() {
     let created = server.agent().authority().unwrap().initialize_ca(&<_>::default()).await;
     let error = created.unwrap_err().to_string();
     assert!(error.contains("Secret backup: it is damaged"), "{error}");
+    let monitor = server.agent().role.as_ref().unwrap().rebuild.clone();
+    wait_until(|| matches!(monitor.risks()[..], [RebuildRisk::UnusableCaBackup { .. }])).await;
     assert_eq!(object(BACKUP), damaged);
     server.shutdown().await;
 }

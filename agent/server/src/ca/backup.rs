@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use lictor_api::{contract::ROOTS_KEY, error::chain};
-use lictor_auth::kubernetes::Kubernetes;
+use lictor_auth::kubernetes::{Kubernetes, KubernetesError};
 use lictor_core::{
     feature_level::REBUILD_LEVEL,
     fsm::CaCommand,
@@ -36,7 +36,10 @@ impl MeshCa {
         let Some((kubernetes, secret)) = self.backup_secret() else { return Ok(()) };
         let mut state = Box::<State>::default();
         state.ca = Some(ca);
-        let backup = state.to_snapshot().map_err(failure(secret))?;
+        let backup = state.to_snapshot().map_err(|error| CaError::Backup {
+            secret: secret.to_owned(),
+            problem: chain(&error),
+        })?;
         if kubernetes.read_ca_backup(secret).await.map_err(failure(secret))?.as_ref()
             != Some(&backup)
         {
@@ -46,12 +49,20 @@ impl MeshCa {
     }
 
     /// Initializes the CA from its backup. Returns false if there is no current backup.
-    ///
-    /// An unusable backup is an error, because a new CA would overwrite it.
     pub(super) async fn recover_from_backup(&self) -> Result<bool, CaError> {
-        let Some((kubernetes, secret)) = self.backup_secret() else { return Ok(false) };
+        let Some(ca) = self.read_backup().await? else { return Ok(false) };
+        self.server.wait_for_feature_level(REBUILD_LEVEL).await?;
+        if self.propose(CaCommand::Recover(Arc::unwrap_or_clone(ca))).await? {
+            tracing::info!("CA recovered from its backup");
+        }
+        Ok(true)
+    }
+
+    /// An unusable backup is an error, because a new CA would overwrite it.
+    pub(crate) async fn read_backup(&self) -> Result<Option<Arc<CertificateAuthority>>, CaError> {
+        let Some((kubernetes, secret)) = self.backup_secret() else { return Ok(None) };
         let Some(backup) = kubernetes.read_ca_backup(secret).await.map_err(failure(secret))? else {
-            return Ok(false);
+            return Ok(None);
         };
         let unusable = |problem: String| CaError::Backup {
             secret: secret.to_owned(),
@@ -64,17 +75,13 @@ impl MeshCa {
         // An outdated backup could bring back a root that was removed as compromised.
         if published.map_err(failure(secret))?.is_some_and(|roots| roots != ca.bundle_pem()) {
             tracing::warn!(secret, "ignoring the CA backup, because the published roots differ");
-            return Ok(false);
+            return Ok(None);
         }
         self.decrypt_signing_key(&ca).map_err(|error| unusable(error.to_string()))?;
-        self.server.wait_for_feature_level(REBUILD_LEVEL).await?;
-        if self.propose(CaCommand::Recover(Arc::unwrap_or_clone(ca))).await? {
-            tracing::info!(secret, "CA recovered from its backup");
-        }
-        Ok(true)
+        Ok(Some(ca))
     }
 }
 
-fn failure<E: std::error::Error + 'static>(secret: &str) -> impl FnOnce(E) -> CaError {
-    |error| CaError::Backup { secret: secret.to_owned(), problem: chain(&error) }
+fn failure(secret: &str) -> impl FnOnce(KubernetesError) -> CaError {
+    |error| CaError::Backup { secret: secret.to_owned(), problem: error.summary() }
 }

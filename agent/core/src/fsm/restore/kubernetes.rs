@@ -7,7 +7,7 @@ use lictor_api::{
     types::{
         config_entry::{ConfigEntry, SERVICE_INTENTIONS},
         health::HealthCheck,
-        rebuild::{AWAITING_NOTE, ONLY_IN_SNAPSHOT_NOTE},
+        rebuild::{AWAITING_NOTE, UNCONFIRMED_NOTE},
     },
 };
 
@@ -21,9 +21,9 @@ use crate::{
 pub(super) fn mark_heartbeats(state: &mut State, change: &mut Change<'_>, replaced: &State) {
     let with_note =
         |check: &HealthCheck, note: &str| HealthCheck { notes: note.to_owned(), ..check.clone() };
-    let saved = state.heartbeats().map(|it| with_note(it.check, ONLY_IN_SNAPSHOT_NOTE));
+    let saved = state.heartbeats().map(|it| with_note(it.check, UNCONFIRMED_NOTE));
     let mut checks = Vec::from_iter(saved);
-    for known in replaced.heartbeats().filter(|it| it.check.notes != ONLY_IN_SNAPSHOT_NOTE) {
+    for known in replaced.heartbeats().filter(|it| it.check.notes != UNCONFIRMED_NOTE) {
         state.catalog.upsert_node(change, known.node.clone());
         checks.retain(|saved| saved.node != known.check.node);
         checks.push(with_note(known.check, AWAITING_NOTE));

@@ -2,7 +2,7 @@ use lictor_api::{
     contract::{META_K8S_CLUSTER, META_SOURCE_DATACENTER},
     types::{
         config_entry::{ConfigEntry, SERVICE_INTENTIONS},
-        rebuild::{AWAITING_NOTE, ONLY_IN_SNAPSHOT_NOTE},
+        rebuild::{AWAITING_NOTE, UNCONFIRMED_NOTE},
     },
 };
 use serde_json::json;
@@ -26,7 +26,7 @@ fn server_with(clusters: &[&str], feature_level: u32) -> TestServer {
 #[test]
 fn restore_awaits_the_clusters_of_the_replaced_state() {
     let saved = server_with(&["both", "gone"], 0).state.to_snapshot().unwrap();
-    let marked = [("both", AWAITING_NOTE), ("gone", ONLY_IN_SNAPSHOT_NOTE), ("new", AWAITING_NOTE)];
+    let marked = [("both", AWAITING_NOTE), ("gone", UNCONFIRMED_NOTE), ("new", AWAITING_NOTE)];
     let unchanged = [("both", ""), ("gone", "")];
     for (level, expected) in [(REBUILD_LEVEL, &marked[..]), (REBUILD_LEVEL - 1, &unchanged)] {
         let mut server = server_with(&["both", "new"], level);
