@@ -83,8 +83,7 @@ fn assert_permissions(set: &str, component: &str, expect: &[&str]) {
 #[ignore = "needs helm"]
 fn operator_has_exactly_required_permissions() {
     let always = [
-        "configmaps lictor-checkpoint: get",
-        "configmaps lictor-roots: create get list patch watch",
+        "configmaps lictor-roots: create list patch watch",
         "endpointslices: list watch",
         "events: create",
         "leases: create",

@@ -130,13 +130,9 @@ impl Monitor<'_> {
             let positions = status.position.as_ref().zip(last.as_ref());
             // A starting server can ask for a rebuild, because its checkpoint can differ from this one.
             let own = status.clusters.get(&self.context.config.cluster);
-            if positions.is_some_and(|(now, last)| {
-                !now.continues(last)
-                    || matches!(
-                        own,
-                        Some(RebuildState::AwaitingOperator | RebuildState::Unconfirmed)
-                    )
-            }) {
+            let is_awaited =
+                matches!(own, Some(RebuildState::AwaitingOperator | RebuildState::Unconfirmed));
+            if positions.is_some_and(|(now, last)| is_awaited || !now.continues(last)) {
                 return;
             }
             self.context.fence.open(status.position.clone());
