@@ -19,6 +19,7 @@ use kube::ResourceExt as _;
 use lictor_api::{
     contract::{ANNOTATION_SERVICE, LICTOR_PREFIX, POD_PROXY_PORT},
     names::fold,
+    proxy_config::Place,
     types::catalog::ServicePort,
 };
 use serde_json::Value;
@@ -40,18 +41,6 @@ const CRON_JOB_DIGITS: usize = 8;
 pub const MAX_SERVICES: usize = 8;
 /// Maximum number of ports per service in a pod.
 pub const MAX_PORTS: usize = 100;
-/// The supported keys of [`PROXY_CONFIG`].
-pub const PROXY_SETTINGS: [&str; 9] = [
-    "local_connect_timeout_ms",
-    "local_idle_timeout_ms",
-    "local_request_timeout_ms",
-    "handshake_timeout_ms",
-    "max_inbound_connections",
-    "max_request_headers_kb",
-    "tracing_otlp_url",
-    "tracing_propagation",
-    "tracing_sample_percent",
-];
 
 /// Returns the application's own containers, without the sidecar of an earlier injection.
 pub fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
@@ -144,7 +133,7 @@ pub fn proxy_config(pod: &Pod) -> Option<BTreeMap<String, Value>> {
 /// Returns the supported proxy settings, for the catalog.
 pub fn proxy_settings(pod: &Pod) -> BTreeMap<String, Value> {
     let mut config = proxy_config(pod).unwrap_or_default();
-    config.retain(|key, _| PROXY_SETTINGS.contains(&key.as_str()));
+    config.retain(|key, _| Place::Pod.applies(key));
     config
 }
 

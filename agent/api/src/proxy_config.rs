@@ -1,11 +1,18 @@
 //! Checks the values in a proxy's opaque `Config`. Proxies treat an invalid value as absent, so the
 //! write or registration must report it.
 
+mod keys;
+
 use std::{net::IpAddr, slice};
 
 use serde_json::Value;
 
-use crate::wire::same_key;
+pub use self::keys::Place;
+use self::keys::{KEYS, ValueType};
+use crate::{
+    GoDuration,
+    wire::{from_value, same_key},
+};
 
 /// The key of a gateway's additional listen addresses, by name.
 pub const GATEWAY_BIND_ADDRESSES: &str = "envoy_gateway_bind_addresses";
@@ -57,24 +64,51 @@ pub fn check_proxy_setting(key: &str, value: &Value) -> Result<(), String> {
 /// Returns a warning for an invalid value of a key that [`check_proxy_setting`] does not cover. It
 /// is not an error, because Consul stores such values.
 pub fn find_value_problem(key: &str, value: &Value) -> Option<String> {
-    let (is_valid, expected) = match key {
-        _ if value.is_null() || *value == "" => return None,
-        "connect_timeout_ms"
-        | "handshake_timeout_ms"
-        | "local_connect_timeout_ms"
-        | "local_idle_timeout_ms" => {
-            (is_whole_number_up_to(value, u32::MAX), "a whole number of milliseconds")
+    let (_, wanted, _) = KEYS.iter().find(|(name, ..)| same_key(name, key))?;
+    check_type(*wanted, value).err().map(|problem| format!("Config.{key}{problem}"))
+}
+
+/// The error continues the name of the key.
+fn check_type(wanted: ValueType, value: &Value) -> Result<(), String> {
+    let up_to = |maximum| is_whole_number_up_to(value, maximum);
+    let (is_valid, expected) = match wanted {
+        ValueType::Block(fields) => {
+            return blocks(value).iter().try_for_each(|it| check_block(fields, it));
         }
-        "max_inbound_connections" => (is_whole_number_up_to(value, u32::MAX), "a whole number"),
-        GATEWAY_BIND_TAGGED_ADDRESSES | GATEWAY_NO_DEFAULT_BIND => {
-            (read_flag(value).is_some(), "true or false")
+        _ if value.is_null() || *value == "" => return Ok(()),
+        ValueType::Enforced => return Ok(()),
+        ValueType::BindAddresses => {
+            return check_bind_addresses(value).map_err(|it| format!(": {it}"));
         }
-        GATEWAY_BIND_ADDRESSES => {
-            return check_bind_addresses(value).err().map(|it| format!("Config.{key}: {it}"));
+        ValueType::Text => (value.is_string(), "a string"),
+        ValueType::Flag => (read_flag(value).is_some(), "true or false"),
+        ValueType::Count => (up_to(u32::MAX), "a whole number"),
+        ValueType::Port => (up_to(u16::MAX.into()), "a whole number up to 65535"),
+        ValueType::Percent => (up_to(100), "a whole number up to 100"),
+        ValueType::Milliseconds => (up_to(u32::MAX), "a whole number of milliseconds"),
+        ValueType::Duration => {
+            (from_value::<GoDuration>(value.clone()).is_ok(), "a duration such as 30s")
         }
-        _ => return None,
+        ValueType::HostAndPort => {
+            let parts = value.as_str().and_then(|text| text.rsplit_once(':'));
+            (
+                parts.is_some_and(|(_, port)| port.parse::<u16>().is_ok()),
+                "HOST:PORT with a numeric port",
+            )
+        }
     };
-    (!is_valid).then(|| format!("Config.{key} must be {expected}, not {value}"))
+    if is_valid { Ok(()) } else { Err(format!(" must be {expected}, not {value}")) }
+}
+
+fn check_block(fields: &[(&str, ValueType)], block: &Value) -> Result<(), String> {
+    for (key, value) in block.as_object().ok_or_else(|| format!(" must be a block, not {block}"))? {
+        let Some((name, wanted)) = fields.iter().find(|(name, _)| same_key(name, key)) else {
+            let names = Vec::from_iter(fields.iter().map(|(name, _)| *name)).join(", ");
+            return Err(format!(" has the unknown key {key:?}; use {names}"));
+        };
+        check_type(*wanted, value).map_err(|problem| format!(".{name}{problem}"))?;
+    }
+    Ok(())
 }
 
 /// Reads a boolean. COMPAT: Consul also accepts numbers, and the strings of Go's `ParseBool`.
@@ -150,4 +184,27 @@ fn is_plaintext_url(url: &str) -> bool {
     let with_port = authority.rsplit_once(':').filter(|_| !authority.ends_with(']'));
     let (host, port) = with_port.unwrap_or((authority, "80"));
     !host.is_empty() && port.parse::<u16>().is_ok() && url.bytes().all(|it| it.is_ascii_graphic())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn typos_and_wrong_types_are_named() {
+        for (key, value, expected) in [
+            ("limits", json!([{"MaxConnections": "2"}]), None),
+            ("limits", json!({"max_conections": 2}), Some("unknown key \"max_conections\"")),
+            ("limits", json!(2), Some("must be a block")),
+            ("passive_health_check", json!({"interval": "soon"}), Some("check.interval must be")),
+            ("local_service_address", json!("[::1]:80"), None),
+            ("local_service_address", json!("127.0.0.2:http"), Some("numeric port")),
+        ] {
+            let problem = find_value_problem(key, &value);
+            assert_eq!(problem.is_some(), expected.is_some(), "{problem:?}");
+            assert!(problem.unwrap_or_default().contains(expected.unwrap_or_default()), "{value}");
+        }
+    }
 }

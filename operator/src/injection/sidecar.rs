@@ -18,6 +18,7 @@ use lictor_api::{
         ENV_READY, ENV_SERVER_NAME, ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT,
         POD_FILES, REDIRECTED_PORT, REDIRECTING_USER,
     },
+    proxy_config::Place,
     upstream::Upstream,
 };
 use serde_json::{Value, json};
@@ -539,7 +540,7 @@ fn setting_warnings(pod: &Pod, upstreams: &[Upstream], sidecar: &config::Sidecar
         }));
     }
     let config = pod::proxy_config(pod).unwrap_or_default();
-    for key in config.keys().filter(|key| !pod::PROXY_SETTINGS.contains(&key.as_str())) {
+    for key in config.keys().filter(|key| !Place::Pod.applies(key)) {
         setting_warnings.push(format!("proxy-config-map: {key:?} has no effect here"));
     }
     let grace = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);

@@ -1,10 +1,7 @@
 //! Validation of the registrations of gateways.
 
 use lictor_api::{
-    proxy_config::{
-        GATEWAY_BIND_ADDRESSES, GATEWAY_BIND_TAGGED_ADDRESSES, GATEWAY_NO_DEFAULT_BIND,
-        check_bind_addresses,
-    },
+    proxy_config::{GATEWAY_BIND_ADDRESSES, Place, check_bind_addresses},
     types::{
         agent::ServiceDefinition,
         catalog::ServiceKind,
@@ -15,21 +12,10 @@ use lictor_api::{
 
 use crate::error::RegistrationError;
 
-/// The keys of `proxy.config` that all gateways support.
-const COMMON_KEYS: [&str; 5] = [
-    "connect_timeout_ms",
-    "envoy_prometheus_bind_addr",
-    GATEWAY_BIND_ADDRESSES,
-    GATEWAY_BIND_TAGGED_ADDRESSES,
-    GATEWAY_NO_DEFAULT_BIND,
-];
-/// The additional keys of ingress gateways and API gateways.
-const HTTP_KEYS: [&str; 4] =
-    ["max_request_headers_kb", "tracing_otlp_url", "tracing_propagation", "tracing_sample_percent"];
-
 /// Returns whether a gateway of this kind supports `key` in its `proxy.config`.
 pub(super) fn supports_key(kind: ServiceKind, key: &str) -> bool {
-    COMMON_KEYS.contains(&key) || is_gateway(kind) && HTTP_KEYS.contains(&key)
+    let place = if is_gateway(kind) { Place::HttpGateway } else { Place::SniGateway };
+    place.applies(key)
 }
 
 pub(crate) fn is_any_gateway(kind: ServiceKind) -> bool {

@@ -8,7 +8,7 @@ use std::{
 use lictor_api::{
     envoy_settings::ENVOY_ONLY_KEYS,
     names::prefix,
-    proxy_config::{check_proxy_setting, find_value_problem},
+    proxy_config::{Place, check_proxy_setting, find_value_problem},
     spiffe::is_service_name,
     types::{
         agent::ServiceDefinition,
@@ -24,26 +24,6 @@ use crate::error::RegistrationError;
 /// The kernel's limit for a Unix socket path.
 const MAX_SOCKET_PATH_BYTES: usize = 107;
 
-/// Keys of `proxy.config` that the sidecar supports. `protocol` affects only inbound traffic.
-const SUPPORTED_PROXY_KEYS: [&str; 14] = [
-    "bind_address",
-    "bind_port",
-    "envoy_prometheus_bind_addr",
-    "handshake_timeout_ms",
-    "local_connect_timeout_ms",
-    "local_idle_timeout_ms",
-    "local_request_timeout_ms",
-    "local_service_address",
-    "max_inbound_connections",
-    "max_request_headers_kb",
-    "protocol",
-    "tracing_otlp_url",
-    "tracing_propagation",
-    "tracing_sample_percent",
-];
-/// Keys of an upstream's `config` that the sidecar supports.
-const SUPPORTED_UPSTREAM_KEYS: [&str; 4] =
-    ["connect_timeout_ms", "limits", "passive_health_check", "protocol"];
 /// Proxy settings that Nomad adds automatically. They cause no message, because the user did not
 /// write them.
 const NOMAD_PROXY_KEYS: [&str; 1] = ["envoy_stats_tags"];
@@ -254,7 +234,12 @@ fn invalid_settings(proxy: &ConnectProxyConfig) -> Vec<String> {
         Some(check_service_protocol(path, config.get("protocol")?.as_str()?))
     });
     let values = proxy.config.iter().filter_map(|(key, value)| find_value_problem(key, value));
-    settings.chain(protocols).filter_map(Result::err).chain(values).collect()
+    let upstream_values = proxy.upstreams.iter().flat_map(|upstream| {
+        let problems =
+            upstream.config.iter().filter_map(|(key, value)| find_value_problem(key, value));
+        problems.map(|problem| format!("upstream {}: {problem}", upstream.destination_name))
+    });
+    settings.chain(protocols).filter_map(Result::err).chain(values).chain(upstream_values).collect()
 }
 
 fn unsupported_settings(kind: ServiceKind, proxy: &ConnectProxyConfig) -> Vec<String> {
@@ -268,11 +253,11 @@ fn unsupported_settings(kind: ServiceKind, proxy: &ConnectProxyConfig) -> Vec<St
     let is_known = |key: &str| match is_gateway {
         _ if NOMAD_PROXY_KEYS.contains(&key) => true,
         true => gateway::supports_key(kind, key),
-        false => SUPPORTED_PROXY_KEYS.contains(&key) || ENVOY_ONLY_KEYS.contains(&key),
+        false => Place::Sidecar.applies(key) || ENVOY_ONLY_KEYS.contains(&key),
     };
     let own = proxy.config.keys().filter(|key| !is_known(key));
     let of_upstreams = proxy.upstreams.iter().flat_map(|upstream| upstream.config.keys());
-    let of_upstreams = of_upstreams.filter(|key| !SUPPORTED_UPSTREAM_KEYS.contains(&key.as_str()));
+    let of_upstreams = of_upstreams.filter(|key| !Place::Upstream.applies(key));
     let opaque = own.map(|key| format!("config.{key}"));
     let opaque = opaque.chain(of_upstreams.map(|key| format!("upstreams.config.{key}")));
     BTreeSet::from_iter(opaque.chain(named)).into_iter().collect()

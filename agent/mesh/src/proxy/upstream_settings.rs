@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use lictor_api::{
     GoDuration,
     names::fold,
+    proxy_config::find_value_problem,
     types::config_entry::{self, ServiceDefaults, UpstreamLimits},
     upstream::MeshGatewayMode,
     wire::{from_value, same_key},
@@ -53,17 +54,17 @@ impl UpstreamSettings {
             let (_, value) = own?.iter().find(|(name, _)| same_key(name, key))?;
             (!value.is_null()).then_some(value)
         };
-        let timeout = match own("connect_timeout_ms") {
-            Some(timeout) => number(timeout),
-            None => central()
-                .find(|settings| settings.connect_timeout_ms != 0)
-                .and_then(|settings| settings.connect_timeout_ms.try_into().ok()),
-        };
-        let limit = |key: &str, field: fn(&UpstreamLimits) -> Option<i64>| match own("limits") {
-            Some(limits) => number(find_json_field(limits, key)),
-            None => central()
-                .find_map(|settings| settings.limits.as_ref())
-                .and_then(|limits| u32::try_from(field(limits)?).ok()),
+        let timeout = own("connect_timeout_ms").and_then(number).or_else(|| {
+            central().find(|it| it.connect_timeout_ms != 0)?.connect_timeout_ms.try_into().ok()
+        });
+        // A valid block replaces all central limits, but a mistake must not remove one.
+        let replaces_limits =
+            own("limits").is_some_and(|it| find_value_problem("limits", it).is_none());
+        let central_limits =
+            central().find_map(|it| it.limits.as_ref()).filter(|_| !replaces_limits);
+        let limit = |key: &str, field: fn(&UpstreamLimits) -> Option<i64>| {
+            let registered = own("limits").and_then(|limits| number(find_json_field(limits, key)));
+            registered.or_else(|| field(central_limits?)?.try_into().ok())
         };
         let outlier_detection = match own("passive_health_check") {
             Some(health) => Some(outlier_detection(&read_passive_health_check(health))),
@@ -128,5 +129,31 @@ pub(super) fn outlier_detection(health: &config_entry::PassiveHealthCheck) -> Ou
         base_ejection_time: health.base_ejection_time.unwrap_or_default(),
         max_ejection_percent: if is_off { Some(0) } else { health.max_ejection_percent },
         enforcing_percent: health.enforcing_consecutive_5xx,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_api::types::config_entry::ConfigEntry;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn mistake_in_a_registration_keeps_the_central_setting() {
+        let central = json!({"Defaults": {"ConnectTimeoutMs": 7, "Limits": {"MaxConnections": 1}}});
+        let entry = json!({"Kind": "service-defaults", "Name": "web", "UpstreamConfig": central});
+        let Ok(ConfigEntry::ServiceDefaults(defaults)) = ConfigEntry::read(entry) else { panic!() };
+        for (limits, expected) in [
+            (json!({"max_connections": 2}), Some(2)),
+            (json!({"max_pending_requests": 2}), None),
+            (json!({"max_conections": 2}), Some(1)),
+            (json!({"max_connections": "many"}), Some(1)),
+        ] {
+            let own = serde_json::from_value(json!({"limits": limits, "connect_timeout_ms": "5s"}));
+            let settings = UpstreamSettings::read("db", Some(&own.unwrap()), Some(&defaults));
+            assert_eq!(settings.limits.max_connections, expected, "{limits}");
+            assert_eq!(settings.connect_timeout, Some(Duration::from_millis(7)));
+        }
     }
 }

@@ -13,7 +13,9 @@ use super::{
     ConfigEntry, EnvoyExtension, InvalidEntry,
     ext_authz::{EXT_AUTHZ, ExtAuthz},
 };
-use crate::{contract::META_K8S_CLUSTER, envoy_settings::ENVOY_ONLY_KEYS, names::prefix};
+use crate::{
+    contract::META_K8S_CLUSTER, envoy_settings::ENVOY_ONLY_KEYS, names::prefix, proxy_config::Place,
+};
 
 /// Response header of a successful write, with the entry's [`UnappliedEntry::warning`].
 pub const WARNING_HEADER: &str = "x-lictor-warning";
@@ -178,9 +180,9 @@ impl Limitation {
                 .filter(|field| field.is_unapplied(entry))
                 .map(Setting::path)
                 .collect(),
-            (Scope::ProxyConfigExcept(applied), ConfigEntry::ProxyDefaults(entry)) => {
+            (Scope::UnknownProxyConfig, ConfigEntry::ProxyDefaults(entry)) => {
                 let is_applied = |key: &str| {
-                    applied.contains(&key)
+                    Place::PROXIES.iter().any(|place| place.applies(key))
                         || ENVOY_ONLY_KEYS.contains(&key)
                         || key.eq_ignore_ascii_case("protocol")
                 };

@@ -22,8 +22,8 @@ pub(super) enum Scope {
     /// Fields that apply only to the sidecars of Kubernetes pods. An entry from a custom resource
     /// is meant for pods, so it gets no warning.
     PodsOnly(&'static [Setting]),
-    /// The keys of the opaque `Config` in `proxy-defaults`, except the listed keys and Envoy's.
-    ProxyConfigExcept(&'static [&'static str]),
+    /// The keys of the opaque `Config` in `proxy-defaults` that no proxy applies.
+    UnknownProxyConfig,
     /// The keys of the opaque `Config` in `proxy-defaults` that apply only to Envoy.
     EnvoyOnlyConfig,
     /// The `EnvoyExtensions` other than a valid `builtin/ext-authz`.
@@ -142,29 +142,7 @@ pub(super) const TABLE: &[Limitation] = &[
         ],
         "sidecars write access logs to their own log, in their own format",
     ),
-    Limitation {
-        scope: Scope::ProxyConfigExcept(&[
-            "bind_address",
-            "bind_port",
-            "connect_timeout_ms",
-            "envoy_gateway_bind_addresses",
-            "envoy_gateway_bind_tagged_addresses",
-            "envoy_gateway_no_default_bind",
-            "envoy_prometheus_bind_addr",
-            "handshake_timeout_ms",
-            "local_connect_timeout_ms",
-            "local_idle_timeout_ms",
-            "local_request_timeout_ms",
-            "local_service_address",
-            "max_inbound_connections",
-            "max_request_headers_kb",
-            "protocol",
-            "tracing_otlp_url",
-            "tracing_propagation",
-            "tracing_sample_percent",
-        ]),
-        consequence: "sidecars ignore unknown keys",
-    },
+    Limitation { scope: Scope::UnknownProxyConfig, consequence: "sidecars ignore unknown keys" },
     Limitation { scope: Scope::EnvoyOnlyConfig, consequence: "lictor's sidecar ignores such keys" },
     fields(&[Mesh("TLS", |e| is_set(&e.tls))], "sidecars always use TLS 1.3"),
     fields(&[Mesh("Peering", |e| is_set(&e.peering))], NO_PEERING),

@@ -128,7 +128,7 @@ fn every_field_is_either_applied_or_in_the_table() {
             Scope::Fields(settings) | Scope::PodsOnly(settings) => {
                 claims.extend(settings.iter().map(claim));
             }
-            Scope::ProxyConfigExcept(_) => claims.push(format!("{PROXY_DEFAULTS}.Config")),
+            Scope::UnknownProxyConfig => claims.push(format!("{PROXY_DEFAULTS}.Config")),
             Scope::EnvoyOnlyConfig => {}
             Scope::Extensions => claims.extend(
                 [SERVICE_DEFAULTS, PROXY_DEFAULTS].map(|kind| format!("{kind}.EnvoyExtensions")),
