@@ -9,6 +9,7 @@
 
 mod certificates;
 mod connection;
+mod expiry;
 mod listener;
 mod requests;
 pub(crate) mod sni;
@@ -19,11 +20,12 @@ mod watchdog;
 use std::{
     collections::{BTreeMap, HashMap},
     net::SocketAddr,
+    ops::Range,
     sync::Arc,
     time::Duration,
 };
 
-use lictor_api::mesh::v1;
+use lictor_api::mesh::v1::{self, listener_problem::Code};
 use lictor_rules::gateway::HostMap;
 use lictor_runtime::accept::{ConnectionLimiter, WhenFull};
 use lictor_sidecar_base::capacity::{Amount, Capacity};
@@ -32,6 +34,7 @@ use tokio::{sync::watch, time::sleep};
 
 use self::{
     certificates::Certificates,
+    expiry::ALWAYS,
     listener::{Backends, Environment, Listener, ListenerConfig, ListenerSettings, Mode, Policies},
     sockets::Sockets,
     tls::TlsBuilder,
@@ -43,6 +46,7 @@ use crate::{
         snapshot::Snapshot,
         state::{GatewayStatus, State},
     },
+    metrics,
     net::{
         drain::Drain,
         listener::{Accepted, accept},
@@ -69,8 +73,8 @@ pub(crate) struct Gateway {
     backends: Arc<Backends>,
     /// By port. The ports of invalid listeners are absent.
     listener_settings: BTreeMap<u32, Arc<ListenerSettings>>,
-    /// The first invalid listener.
-    listener_error: Option<String>,
+    /// The errors of the invalid listeners, by port.
+    listener_errors: BTreeMap<u32, String>,
     ports: BTreeMap<u32, Port>,
     has_been_ready: bool,
     needs_polling: bool,
@@ -114,7 +118,7 @@ impl Gateway {
             connector,
             backends: Arc::default(),
             listener_settings: BTreeMap::new(),
-            listener_error: None,
+            listener_errors: BTreeMap::new(),
             ports: BTreeMap::new(),
             has_been_ready: false,
             needs_polling: false,
@@ -147,6 +151,7 @@ impl Gateway {
         }
         if has_new_settings || has_new_certificates {
             self.compile_listeners();
+            metrics::listener_expiry(self.certificates.first_expiry());
         }
         self.update_backends(snapshot);
         self.close_removed_ports().await;
@@ -159,13 +164,35 @@ impl Gateway {
         self.needs_polling = self.policies.jwt_providers.prefetch(2 * POLL_INTERVAL)
             | self.certificates.has_files()
             | self.ports.values().any(|port| port.sockets.first_error().is_some());
-        GatewayStatus { listener_error, certificate_error: self.certificates.first_problem() }
+        GatewayStatus {
+            listener_error,
+            certificate_error: self.certificates.first_problem(),
+            problems: self.problems(),
+        }
+    }
+
+    fn problems(&self) -> Vec<(Range<i64>, v1::ListenerProblem)> {
+        let mut problems = Vec::new();
+        for v1::GatewayListener { port, tls, .. } in &self.settings.listeners {
+            let bind_error = self.ports.get(port).and_then(|it| it.sockets.first_error());
+            let error = bind_error.or(self.listener_errors.get(port));
+            let closed = error.map(|error| (ALWAYS, Code::ListenerClosed, error.clone()));
+            let used = tls.iter().flat_map(|tls| &tls.certificates);
+            let of_certificates = used.flat_map(|it| self.certificates.problems(&it.id));
+            problems.extend(closed.into_iter().chain(of_certificates).map(
+                |(period, code, detail)| {
+                    (period, v1::ListenerProblem { code: code.into(), port: *port, detail })
+                },
+            ));
+        }
+        problems.sort_by_key(|(_, problem)| problem.code);
+        problems
     }
 
     fn unready_reason(&self, has_mesh_key: bool) -> Option<String> {
         let mut own_ports = self.ports.values().filter(|port| port.mode != Mode::Health);
         let bind_error = own_ports.find_map(|port| port.sockets.first_error());
-        let error = bind_error.or(self.listener_error.as_ref());
+        let error = bind_error.or(self.listener_errors.values().next());
         error.cloned().or_else(|| (!has_mesh_key).then(|| "waiting for a certificate".to_owned()))
     }
 
@@ -206,7 +233,7 @@ impl Gateway {
 
     /// An invalid listener stays closed, because any part of it may restrict access.
     fn compile_listeners(&mut self) {
-        (self.listener_settings, self.listener_error) = (BTreeMap::new(), None);
+        (self.listener_settings, self.listener_errors) = Default::default();
         for message in &self.settings.listeners {
             let is_http = !listener::is_tcp(message);
             let tls =
@@ -219,7 +246,7 @@ impl Gateway {
                     tracing::error!(port = message.port, %error, "the listener is invalid and stays closed");
                     let error =
                         format!("the listener on port {} is invalid: {error}", message.port);
-                    self.listener_error.get_or_insert(error);
+                    self.listener_errors.insert(message.port, error);
                 }
             }
         }

@@ -37,6 +37,7 @@ const ENDPOINT_FAILURES: &str = "lictor_sidecar_endpoint_failures_total";
 const DROPPED_SPANS: &str = "lictor_sidecar_dropped_spans_total";
 const BIND_FAILURES: &str = "lictor_sidecar_listener_bind_failures_total";
 const CERTIFICATE_EXPIRY: &str = "lictor_sidecar_certificate_expiry_timestamp_seconds";
+const LISTENER_EXPIRY: &str = "lictor_sidecar_listener_certificate_expiry_timestamp_seconds";
 const CERTIFICATE_REQUESTS: &str = "lictor_sidecar_certificate_requests_total";
 const SERVER_CONNECTED: &str = "lictor_sidecar_server_connected";
 const STREAM_FAILURES: &str = "lictor_sidecar_server_stream_failures_total";
@@ -131,11 +132,17 @@ fn describe_metrics() {
     describe_counter!(DROPPED_SPANS, "Trace spans that did not reach the collector");
     describe_counter!(BIND_FAILURES, "Listeners that could not be opened");
     describe_gauge!(CERTIFICATE_EXPIRY, "Expiry of the current certificate, as Unix time");
+    describe_gauge!(LISTENER_EXPIRY, "Earliest expiry of a gateway's certificates, as Unix time");
     describe_counter!(CERTIFICATE_REQUESTS, "Certificate requests, by result");
     describe_gauge!(SERVER_CONNECTED, "1 while the configuration stream is open");
     describe_counter!(STREAM_FAILURES, "Configuration streams that broke or could not be opened");
     describe_gauge!(APPLICATION_UP, "1 while the application's metrics are merged in");
     describe_gauge!(STARTUP_SECONDS, Unit::Seconds, "Time from process start to each startup step");
+}
+
+/// A gauge cannot be removed, so a gateway without certificates reports infinity.
+pub(crate) fn listener_expiry(unix_seconds: Option<i64>) {
+    gauge!(LISTENER_EXPIRY).set(unix_seconds.map_or(f64::INFINITY, |end| end as f64));
 }
 
 /// Returns the value of [`NAMESPACE_LABEL`], or `None` if the series of `service` omit the label.

@@ -3,6 +3,7 @@
 mod acl;
 mod bad_input;
 mod ca;
+mod diagnosis;
 mod dns;
 mod entries;
 mod member;

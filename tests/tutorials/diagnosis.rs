@@ -77,7 +77,7 @@ fn local(port: u16) -> String {
 fn register_with_sidecar(agent: &Agent, name: &str, port: u16, check: &Value) {
     let (node, sidecar) = (format!("{name}-node"), format!("{name}-sidecar-proxy"));
     let proxy = json!({
-        "DestinationServiceName": name, "DestinationServiceID": name,
+        "DestinationServiceName": name,
         "Upstreams": [{ "DestinationName": "godo", "LocalBindPort": 5000 }],
     });
     for service in [
@@ -166,6 +166,12 @@ fn explain_reports_why_connection_fails() {
     }
     expect_output(&at, "explain -datacenter dc9 web good", 2, "knows no server of that datacenter");
     agent.cli_stdout(&["intention", "create", "twin", "good"]);
+    let _twin = start_sidecar(
+        &agent,
+        "twin",
+        ports::free(),
+        &["-upstream".to_owned(), format!("godo:{}", ports::free())],
+    );
     expect_output(
         &at,
         "explain twin good",
@@ -189,7 +195,10 @@ fn explain_and_intention_check_evaluate_http_requests() {
     let agent = Agent::dev(json!({}));
     let at = local(agent.ports.http);
     let passing = json!({ "CheckID": "fine", "Name": "fine", "Status": "passing" });
-    register_with_sidecar(&agent, "backend", ports::free(), &passing);
+    let port = ports::free();
+    let _backend =
+        start_sidecar(&agent, "backend", ports::free(), &["-listen".to_owned(), local(port)]);
+    register_with_sidecar(&agent, "backend", port, &passing);
     let route = json!({
         "Match": { "HTTP": { "PathPrefix": "/v2/" } }, "Destination": { "PrefixRewrite": "/" },
     });

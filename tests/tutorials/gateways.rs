@@ -7,6 +7,7 @@ mod access;
 mod certificates;
 mod changes;
 mod deployment;
+mod diagnosis;
 mod fixture;
 mod forwarding;
 mod ingress;

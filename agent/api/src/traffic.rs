@@ -45,6 +45,12 @@ pub const MAX_REASONS: usize = 8;
 /// The failure reason that stands for all reasons beyond [`MAX_REASONS`].
 pub const OTHER_REASON: &str = "other";
 
+/// The reason for a request whose caller gave up before any response.
+pub const ABANDONED_REASON: &str = "abandoned";
+
+/// Maximum time for which reads share one round of reports.
+pub const MAX_ROUND_REUSE: Duration = Duration::from_secs(2);
+
 /// The failure reasons of calls that the destination did not authorize.
 pub const DENIAL_REASONS: [&str; 3] = ["denied", "jwt_refused", "external_denied"];
 

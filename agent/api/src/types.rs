@@ -27,6 +27,7 @@ pub mod kv;
 pub mod observed;
 pub mod operator;
 pub mod prepared_query;
+pub mod proxy_problem;
 pub mod rebuild;
 pub mod replication;
 pub mod session;

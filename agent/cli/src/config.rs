@@ -148,7 +148,11 @@ fn print_removed_fields(paths: &[String]) {
 
 /// Reads and validates the config entries of an HCL or JSON file, or of stdin for `-`.
 pub(crate) fn read_config_entries(file: &str) -> anyhow::Result<Vec<ConfigEntry>> {
-    match entry_file::read(file)? {
+    decode_config_entries(&entry_file::load(file)?)
+}
+
+pub(crate) fn decode_config_entries(text: &str) -> anyhow::Result<Vec<ConfigEntry>> {
+    match entry_file::decode(text)? {
         EntryFile::Entries(entries) => Ok(entries),
         // A failed command in a pipeline also produces blank input, so it must not succeed.
         EntryFile::Blank => bail!(

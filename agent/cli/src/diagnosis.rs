@@ -12,6 +12,7 @@ pub(crate) mod links;
 pub(crate) mod mtls;
 pub(crate) mod owners;
 pub(crate) mod probe;
+pub(crate) mod proxies;
 pub(crate) mod reach;
 pub(crate) mod replication;
 pub(crate) mod reports;

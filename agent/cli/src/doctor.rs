@@ -10,6 +10,7 @@ mod gateways;
 mod judge;
 mod links;
 mod rebuild;
+mod remote_gateways;
 mod replication;
 mod traffic;
 mod wildcards;
@@ -83,6 +84,9 @@ Failing calls in the mesh and subsets that match no instance count as broken. De
 warning. So do a gateway without a healthy instance, an unhealthy status of a gateway or route, and
 a backend that denies its gateway. It also warns about a Destination that no terminating gateway
 links, and about a mesh gateway mode that is in use without a healthy mesh gateway.
+
+A gateway listener with a taken port or an unusable certificate counts as broken. The verdict is
+unknown if a proxy passes its health checks but does not respond to the servers.
 
 Examples:
   lictor doctor
@@ -181,6 +185,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
         (facts.gateways, facts.links, facts.rebuild) = (gateways, links, rebuild);
         (facts.envoy_problems, facts.degraded) = (envoys, degraded);
+        Box::pin(remote_gateways::omit(client, &mut facts)).await;
     }
     Ok(facts)
 }

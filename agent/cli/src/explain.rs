@@ -18,6 +18,7 @@ mod hops;
 mod judge;
 mod naming;
 mod pods;
+mod proxies;
 mod rebuild;
 mod remote;
 mod remote_facts;

@@ -1,6 +1,7 @@
 //! `lictor intention ...`: manages the rules that allow or deny connections between services.
 
 pub mod create;
+mod datacenters;
 pub mod inspect;
 mod observation;
 pub mod plan;

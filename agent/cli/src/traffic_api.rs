@@ -83,6 +83,7 @@ mod tests {
                 service: format!("s{}", number / 2),
                 node: "vm".to_owned(),
                 proxy_id: format!("p{number}"),
+                is_critical: false,
             };
             let silent_proxies = (0..count).map(proxy).collect();
             describe_silent_proxies(&Coverage { reporting_proxies: 1, silent_proxies })

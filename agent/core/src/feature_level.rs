@@ -104,6 +104,8 @@ pub const PLAINTEXT_CALLS_LEVEL: u32 = 17;
 /// The feature level that adds rebuilds from Kubernetes. From this level, a restore keeps the
 /// operators' heartbeats, a secondary records a restore of its primary, and a CA can be recovered.
 pub const REBUILD_LEVEL: u32 = 17;
+/// The feature level from which every server confirms its connected Envoys in each traffic round.
+pub const ENVOY_ROUNDS_LEVEL: u32 = 17;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

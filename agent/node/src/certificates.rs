@@ -4,16 +4,11 @@
 //! communicate with other agents.
 
 use std::{
-    collections::BTreeMap,
-    path::Path,
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use lictor_api::text_file;
-use lictor_config::RuntimeConfig;
-use rustls_pki_types::{CertificateDer, pem::PemObject};
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::Agent;
@@ -25,39 +20,22 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(DAY_SECONDS.unsigned_abs(
 /// they cause no warnings.
 const NOTICE_DAYS: i64 = 14;
 
-/// Returns the expiry time of each configured certificate in Unix seconds, by file path. Performs
-/// blocking I/O.
-///
-/// Unreadable files are skipped, because the agent would not have started with them.
-pub fn expiry_times(config: &RuntimeConfig) -> BTreeMap<String, i64> {
-    let tls = &config.tls;
-    let files = [&tls.internal_rpc, &tls.https, &tls.grpc];
-    let files = files.into_iter().filter_map(|protocol| protocol.cert_file.as_deref());
-    BTreeMap::from_iter(
-        files.filter_map(|file| Some((file.display().to_string(), read_expiry_time(file)?))),
-    )
+/// Returns the seconds until the first of the loaded TLS files expires.
+pub(crate) fn seconds_left(agent: &Agent) -> Option<i64> {
+    Some(agent.tls.expiry_times().into_values().min()? - unix_now())
 }
 
-fn read_expiry_time(file: &Path) -> Option<i64> {
-    let certificate = CertificateDer::from_pem_slice(&text_file::read_bytes(file).ok()?).ok()?;
-    let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).ok()?;
-    Some(parsed.validity().not_after.timestamp())
+fn unix_now() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed()
 }
 
 /// Logs expiring and expired certificates at startup and then once per day.
 pub async fn watch(agent: Arc<Agent>, shutdown: CancellationToken) {
     loop {
-        let config = agent.config.load_full();
-        match spawn_blocking(move || expiry_times(&config)).await {
-            Ok(expiry_times) => {
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                let now = now.as_secs().cast_signed();
-                for notice in expiry_times.iter().filter_map(|(file, end)| notice(file, *end, now))
-                {
-                    tracing::warn!(target: "agent", "{notice}");
-                }
+        for (file, end) in agent.tls.expiry_times() {
+            if let Some(notice) = notice(&file, end, unix_now()) {
+                tracing::warn!(target: "agent", "{notice}");
             }
-            Err(error) => tracing::warn!(%error, "failed to check certificate expiry"),
         }
         if shutdown.run_until_cancelled(sleep(WARNING_INTERVAL)).await.is_none() {
             return;

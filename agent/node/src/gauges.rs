@@ -18,7 +18,7 @@ use lictor_server::Server;
 use lictor_telemetry::metrics;
 use tokio::runtime::Handle;
 
-use super::Agent;
+use super::{Agent, certificates};
 
 /// The file in which Linux reports the process's memory usage.
 const PROC_STATUS: &str = "/proc/self/status";
@@ -27,6 +27,7 @@ impl Agent {
     /// Sets every gauge to its current value.
     pub fn update_gauges(&self) {
         update_process();
+        metrics::AGENT_CERTIFICATE_EXPIRY.set(certificates::seconds_left(self).map(|it| it as f64));
         metrics::RPC_QUERIES_BLOCKING.set(self.store.waiter_count() as f64);
         let datacenter = self.config.load().datacenter.clone();
         if let Some(server) = self.server() {

@@ -171,7 +171,8 @@ impl Agent {
     /// Returns the state of replication, or `None` unless this agent is the leader.
     pub fn replication_report(&self) -> Option<ReplicationReport> {
         let role = self.role.as_ref().filter(|role| role.server.is_leader())?;
-        Some(replication::report(&self.config.load(), &self.store.snapshot(), &role.replication))
+        let (state, lost) = (self.store.snapshot(), self.pools.lost_datacenters());
+        Some(replication::report(&self.config.load(), &state, &role.replication, &lost))
     }
 
     /// Checks that `state` can decide about traffic. A new secondary datacenter cannot, because the

@@ -11,6 +11,7 @@
 
 pub mod at_rest;
 mod backup;
+mod file_expiry;
 pub mod gateway_names;
 pub(crate) mod imported;
 pub mod intermediate;

@@ -13,11 +13,12 @@ use std::{
 
 use lictor_api::{
     mesh::{
-        MAX_REPORTED_FAILURES, MAX_REPORTED_TEXT_BYTES, REPORT_PERIOD,
-        v1::{ConnectionFailure, SidecarStatus},
+        ENVOY_VERSION_PREFIX, MAX_REPORTED_FAILURES, MAX_REPORTED_TEXT_BYTES, REPORT_PERIOD,
+        v1::{ConnectionFailure, ListenerProblem, SidecarStatus, listener_problem::Code},
     },
     names::{fold, prefix},
-    server::v1::StoreSidecarReportRequest,
+    server::v1::{ReportingProxy, StoreSidecarReportRequest},
+    types::proxy_problem::{ProxyProblem, ProxyProblemCode},
 };
 use lictor_consensus::ConsensusError;
 use tokio::time::Instant;
@@ -142,10 +143,24 @@ fn truncate_status(status: &SidecarStatus) -> SidecarStatus {
         result: truncate(&failure.result),
         error: truncate(&failure.error),
     });
+    let problems = status.problems.iter().take(MAX_REPORTED_FAILURES);
     SidecarStatus {
         version: truncate(&status.version),
         certificate_expires_at: status.certificate_expires_at,
         failures: failures.collect(),
+        problems: problems
+            .map(|it| ListenerProblem { detail: truncate(&it.detail), ..*it })
+            .collect(),
+    }
+}
+
+fn problem_code(code: Code) -> ProxyProblemCode {
+    match code {
+        Code::ListenerClosed => ProxyProblemCode::ListenerClosed,
+        Code::CertificateUnusable => ProxyProblemCode::CertificateUnusable,
+        Code::CertificateNotReplaced => ProxyProblemCode::CertificateNotReplaced,
+        Code::CertificateExpiring => ProxyProblemCode::CertificateExpiring,
+        Code::Unspecified => ProxyProblemCode::Unknown,
     }
 }
 
@@ -154,10 +169,11 @@ fn estimate_report_bytes((node, proxy_id): &ProxyKey, report: &SidecarReport) ->
         let texts = [&failure.service, &failure.identity, &failure.result, &failure.error];
         size_of::<ConnectionFailure>() + texts.iter().map(|text| text.len()).sum::<usize>()
     });
+    let problems = report.status.problems.iter().map(|it| size_of_val(it) + it.detail.len());
     // The store has two copies of each key, one in each index.
     let keys = 2 * (node.len() + proxy_id.len());
     let texts = report.service.len() + report.status.version.len();
-    REPORT_OVERHEAD_BYTES + keys + texts + failures.sum::<usize>()
+    REPORT_OVERHEAD_BYTES + keys + texts + failures.chain(problems).sum::<usize>()
 }
 
 impl Server {
@@ -208,6 +224,27 @@ impl Server {
         self.lock_sidecar_reports().problem_reports(service, is_problem, Instant::now())
     }
 
+    /// Marks the Envoys among `proxies`, and returns the problems that the others report.
+    pub(crate) fn read_statuses(&self, proxies: &mut [ReportingProxy]) -> Vec<ProxyProblem> {
+        let (store, mut problems) = (self.lock_sidecar_reports(), Vec::new());
+        for ReportingProxy { node, proxy_id, is_envoy, .. } in proxies {
+            let Some(stored) = store.by_proxy.get(&(node.clone(), proxy_id.clone())) else {
+                continue;
+            };
+            let SidecarReport { service, status, .. } = &stored.report;
+            *is_envoy = status.version.starts_with(ENVOY_VERSION_PREFIX);
+            problems.extend(status.problems.iter().map(|problem| ProxyProblem {
+                code: problem_code(problem.code()),
+                service: service.clone(),
+                port: Some(problem.port),
+                node: node.clone(),
+                proxy_id: proxy_id.clone(),
+                detail: problem.detail.clone(),
+            }));
+        }
+        problems
+    }
+
     fn lock_sidecar_reports(&self) -> MutexGuard<'_, SidecarReportStore> {
         self.sidecar_reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -233,7 +270,12 @@ mod tests {
         StoreSidecarReportRequest {
             node: "Host".to_owned(),
             proxy_id: proxy_id.to_owned(),
-            status: Some(SidecarStatus { version, certificate_expires_at: 1, failures }),
+            status: Some(SidecarStatus {
+                version,
+                certificate_expires_at: 1,
+                failures,
+                ..<_>::default()
+            }),
             ..StoreSidecarReportRequest::default()
         }
     }

@@ -65,7 +65,7 @@ pub struct RowSelection<'a> {
 pub struct TrafficReading {
     /// Its coverage is empty, because it depends on the reader's permissions.
     pub summary: TrafficSummary,
-    /// The registered proxies that have just reported.
+    /// The proxies that have just reported.
     pub reporting: Vec<ReportingProxy>,
 }
 

@@ -54,6 +54,13 @@
       annotations:
         summary: The CA certificate that signs the sidecars' certificates expires within 30 days.
         description: After it expires, new mesh connections fail. Run `lictor doctor` in a server pod to see the fix.
+    - alert: LictorAgentCertificateExpires
+      expr: min(consul_agent_tls_cert_expiry{job="SERVERS"}) < 14 * 24 * 3600
+      for: 1h
+      labels: {severity: critical}
+      annotations:
+        summary: A TLS certificate of the servers, or its CA, expires within 14 days.
+        description: After it expires, servers reject each other. Run `lictor doctor` in each server pod to see the file.
 # Only the leader of a federated datacenter exports these metrics. `max` drops the labels that change with the leader.
 - name: lictor-replication
   rules:
@@ -144,6 +151,23 @@
       annotations:
         summary: "More than 5% of the connections to {{ $labels.service }} fail."
     # Only the caller's sidecar counts a retried request once. Grouping by target reveals a small canary.
+    - alert: LictorGatewayCertificateExpires
+      expr: min by (namespace, pod) (lictor_sidecar_listener_certificate_expiry_timestamp_seconds) - time() < 14 * 24 * 3600
+      for: 1h
+      labels: {severity: warning}
+      annotations:
+        summary: "A certificate of the gateway {{ $labels.namespace }}/{{ $labels.pod }} expires within 14 days."
+        description: Renew the listener's certificate and its chain.
+    - alert: LictorRequestsHang
+      expr: >-
+        sum by (service, target) (
+        increase(lictor_sidecar_requests_total{side="outbound", target!="none", code="none", result="reset"}[5m]))
+        > clamp_min(0.1 * sum by (service, target) (increase(lictor_sidecar_requests_total{side="outbound"}[5m])), 5)
+      for: 5m
+      labels: {severity: warning}
+      annotations:
+        summary: "Callers give up more than 10% of their requests to {{ $labels.target }} without a response."
+        description: Check the application, and the network to it. See docs/operations/find-errors.md.
     # A gRPC request that the mesh fails is in both metrics, so they are compared separately and never added.
     # The target `none` has only failures, so its share says nothing.
     - alert: LictorRequestsFail

@@ -11,11 +11,12 @@
 use std::{
     collections::BTreeMap,
     mem,
+    ops::Range,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
-use lictor_api::upstream::Upstream;
+use lictor_api::{mesh::v1::ListenerProblem, upstream::Upstream};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -100,6 +101,8 @@ pub(crate) struct GatewayStatus {
     pub(crate) listener_error: Option<String>,
     /// The first certificate that cannot be used.
     pub(crate) certificate_error: Option<String>,
+    /// Each problem applies during a range of Unix seconds, so that an expiry needs no timer.
+    pub(crate) problems: Vec<(Range<i64>, ListenerProblem)>,
 }
 
 impl State {

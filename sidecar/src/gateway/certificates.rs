@@ -7,14 +7,18 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::{
     error::chain,
-    mesh::v1::{self, gateway_certificate::Source},
+    mesh::v1::{self, gateway_certificate::Source, listener_problem::Code},
 };
 use lictor_rules::gateway::HostPattern;
 use rustls::sign::CertifiedKey;
 use x509_parser::{
-    certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, time::ASN1Time,
+    certificate::{Validity, X509Certificate},
+    extensions::GeneralName,
+    parse_x509_certificate,
+    time::ASN1Time,
 };
 
+use super::expiry::{self, ALWAYS, TimedProblem};
 use crate::{
     access_log::failures::{FailedPeer, Failures},
     outcome::{Class, Outcome, Side},
@@ -26,6 +30,8 @@ use crate::{
 pub(super) struct Certificate {
     pub(super) key: Arc<CertifiedKey>,
     pub(super) names: Vec<HostPattern>,
+    /// Starts with the leaf.
+    validity: Vec<Validity>,
 }
 
 /// The certificates of all listeners, by ID.
@@ -96,12 +102,39 @@ impl Certificates {
         self.has_files
     }
 
+    pub(super) fn problems(&self, id: &str) -> Vec<TimedProblem> {
+        let Some(loaded) = self.by_id.get(id) else { return Vec::new() };
+        let mut problems = expiry::problems(id, loaded.validity());
+        let (period, code) = match loaded.validity().first() {
+            Some(leaf) => (ALWAYS.start..leaf.not_after.timestamp(), Code::CertificateNotReplaced),
+            None => (ALWAYS, Code::CertificateUnusable),
+        };
+        problems.extend(loaded.problem.clone().map(|detail| (period, code, detail)));
+        problems
+    }
+
+    /// Omits mesh certificates, which always expire within days.
+    pub(super) fn first_expiry(&self) -> Option<i64> {
+        let configured = self.by_id.values().filter(|it| !it.is_from_mesh());
+        configured.flat_map(Loaded::validity).map(|it| it.not_after.timestamp()).min()
+    }
+
     pub(super) fn first_problem(&self) -> Option<String> {
         self.by_id.values().find_map(|loaded| loaded.problem.clone())
     }
 }
 
 impl Loaded {
+    fn is_from_mesh(&self) -> bool {
+        matches!(self.input, Some(Input::Mesh(_)))
+    }
+
+    /// Omits the chain of a mesh certificate, because its cross-signed roots are meant to expire.
+    fn validity(&self) -> &[Validity] {
+        let chain = self.last_valid.as_ref().map_or(&[][..], |it| &it.validity);
+        if self.is_from_mesh() { chain.get(..1).unwrap_or_default() } else { chain }
+    }
+
     /// Returns whether the listeners get a new certificate.
     fn load(&mut self, id: &str, input: Input, failures: &Failures) -> bool {
         let key = match &input {
@@ -145,7 +178,12 @@ impl Certificate {
     fn parse(key: Arc<CertifiedKey>) -> (Self, Option<ASN1Time>) {
         let parsed = key.cert.first().and_then(|der| parse_x509_certificate(der).ok());
         let (names, end) = parsed.map(|(_, it)| (dns_names(&it), it.validity().not_after)).unzip();
-        (Self { key, names: names.unwrap_or_default() }, end.filter(|end| *end < ASN1Time::now()))
+        let chain = key.cert.iter().map_while(|der| parse_x509_certificate(der).ok());
+        let validity = chain.map(|(_, it)| it.validity().clone()).collect();
+        (
+            Self { key, names: names.unwrap_or_default(), validity },
+            end.filter(|end| *end < ASN1Time::now()),
+        )
     }
 }
 

@@ -69,6 +69,8 @@ pub(crate) struct RequestRecord {
     failure: Option<Outcome>,
     /// The failure that the destination's sidecar has reported in its response.
     reported_failure: Option<Class>,
+    /// False also for the response that this proxy makes for a client that has gone.
+    has_response: bool,
     is_complete: bool,
     /// The destination of an outbound request, after redirects and failover.
     peer: Option<Arc<ServiceSubset>>,
@@ -101,6 +103,7 @@ impl RequestRecord {
             grpc_status: None,
             failure: None,
             reported_failure: None,
+            has_response: false,
             is_complete: false,
             peer: None,
             is_unmatched: false,
@@ -139,6 +142,8 @@ impl RequestRecord {
     pub(crate) fn set_response(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.status = Some(status);
         self.grpc_status = parse_grpc_status(headers);
+        self.has_response = status.is_success() && self.grpc_status.is_none()
+            || headers.get(&REASON).is_none_or(|reason| reason != Class::Reset.as_str());
         // An inbound response comes from the application, and not from a sidecar.
         if self.source.side == Side::Outbound {
             self.reported_failure = headers.get(&REASON).and_then(|reason| {
@@ -181,11 +186,14 @@ impl RequestRecord {
         }
     }
 
-    /// Returns why the request counts as an error. A client that goes away is no error, although
-    /// the sidecar may then generate a gRPC error status.
+    /// Returns why the request counts as an error. A client that goes away during the response is no
+    /// error, although the sidecar may then generate a gRPC error status.
     fn failure_reason(&self, result: Class) -> Option<FailureReason> {
         if result.is_failure() {
             return Some(FailureReason::Mesh(result));
+        }
+        if !self.has_response && result != Class::Ok {
+            return Some(FailureReason::Abandoned);
         }
         if let Some(status) = self.status.filter(|status| status.as_u16() >= 500) {
             return Some(FailureReason::HttpStatus(status.as_u16()));

@@ -6,7 +6,8 @@ use std::{
 };
 
 use lictor_api::traffic::{
-    EXTERNAL_FAILED_REASON, LATENCY_BOUNDS_MICROS, LATENCY_BUCKETS, MAX_REASONS, OTHER_REASON, v1,
+    ABANDONED_REASON, EXTERNAL_FAILED_REASON, LATENCY_BOUNDS_MICROS, LATENCY_BUCKETS, MAX_REASONS,
+    OTHER_REASON, v1,
 };
 
 use crate::outcome::Class;
@@ -27,6 +28,7 @@ pub(crate) enum FailureReason {
     Mesh(Class),
     HttpStatus(u16),
     GrpcStatus(u8),
+    Abandoned,
 }
 
 #[derive(Debug, Default)]
@@ -111,6 +113,7 @@ impl fmt::Display for FailureReason {
             Self::Mesh(class) => f.write_str(class.as_str()),
             Self::HttpStatus(status) => write!(f, "http_{status}"),
             Self::GrpcStatus(status) => write!(f, "grpc_{status}"),
+            Self::Abandoned => f.write_str(ABANDONED_REASON),
         }
     }
 }

@@ -163,7 +163,7 @@ async fn requests_count_once_for_their_final_destination() {
 }
 
 #[tokio::test]
-async fn abandoned_upload_is_no_error() {
+async fn abandoned_upload_is_no_success() {
     let app = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let pair = SidecarPair::start_with_app("web", "uploads", app.local_addr().unwrap()).await;
     let mesh = &pair.server.mesh;
@@ -173,7 +173,12 @@ async fn abandoned_upload_is_no_error() {
     client.write_all(b"PUT / HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\npart").await.unwrap();
     let _forwarded = timeout(TEST_TIMEOUT, app.accept()).await.unwrap().unwrap();
     drop(client);
-    mesh.reports.expect_totals("web", &["http to uploads route=1: calls=1"]).await;
+    mesh.reports
+        .expect_totals(
+            "web",
+            &["http to uploads route=1: abandoned=1", "http to uploads route=1: calls=1"],
+        )
+        .await;
 }
 
 #[tokio::test]

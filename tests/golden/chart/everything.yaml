@@ -2368,6 +2368,15 @@ spec:
         for: 1h
         labels:
           severity: critical
+      - alert: LictorAgentCertificateExpires
+        annotations:
+          description: After it expires, servers reject each other. Run `lictor doctor`
+            in each server pod to see the file.
+          summary: A TLS certificate of the servers, or its CA, expires within 14 days.
+        expr: min(consul_agent_tls_cert_expiry{job="mesh-server"}) < 14 * 24 * 3600
+        for: 1h
+        labels:
+          severity: critical
     - name: lictor-replication
       rules:
       - alert: LictorReplicationFails
@@ -2475,6 +2484,28 @@ spec:
         expr: sum by (service) (rate(lictor_sidecar_connections_closed_total{side="outbound",
           result=~"no_endpoints|connect_failed|handshake_failed|identity_refused"}[5m]))
           > 0.05 * sum by (service) (rate(lictor_sidecar_connections_closed_total{side="outbound"}[5m]))
+        for: 5m
+        labels:
+          severity: warning
+      - alert: LictorGatewayCertificateExpires
+        annotations:
+          description: Renew the listener's certificate and its chain.
+          summary: A certificate of the gateway {{ $labels.namespace }}/{{ $labels.pod
+            }} expires within 14 days.
+        expr: min by (namespace, pod) (lictor_sidecar_listener_certificate_expiry_timestamp_seconds)
+          - time() < 14 * 24 * 3600
+        for: 1h
+        labels:
+          severity: warning
+      - alert: LictorRequestsHang
+        annotations:
+          description: Check the application, and the network to it. See docs/operations/find-errors.md.
+          summary: Callers give up more than 10% of their requests to {{ $labels.target
+            }} without a response.
+        expr: sum by (service, target) ( increase(lictor_sidecar_requests_total{side="outbound",
+          target!="none", code="none", result="reset"}[5m])) > clamp_min(0.1 * sum by
+          (service, target) (increase(lictor_sidecar_requests_total{side="outbound"}[5m])),
+          5)
         for: 5m
         labels:
           severity: warning

@@ -36,13 +36,17 @@ const EXCLUDED_COMMAND_MARKERS: [&str; 11] = [
 
 /// A shell wrapper for `kubectl`. It uses the workloads' namespace by default, and replaces the
 /// busybox image because the cluster may not reach that image's registry. Other tests leave failed
-/// calls behind, so `doctor` may fail in its traffic step.
+/// calls behind, so `doctor` may fail in its traffic step. It is retried while proxies reconnect.
 const KUBECTL_WRAPPER: &str = r#"
 kubectl() {
   case "$*" in
     *"/lictor doctor")
-      report=$(command kubectl "$@") ||
-        [ "$(awk '/^(broken|unknown) / { print $2 }' <<<"$report" | sort -u)" = traffic ] ;;
+      local deadline=$((SECONDS + 60))
+      until report=$(command kubectl "$@") ||
+        [ "$(awk '/^(broken|unknown) / { print $2 }' <<<"$report" | sort -u)" = traffic ]; do
+        ((SECONDS < deadline)) || { echo "$report" >&2; return 1; }
+        sleep 1
+      done ;;
     "run "*) shift; command kubectl run --command "${@/busybox/$TOOLS}" ;;
     *) command kubectl --namespace=lictor-demo "$@" ;;
   esac

@@ -89,9 +89,22 @@ fn check_restore_undoes_follow(member: &Member, primary: &Member, saved: Vec<Val
     fs::write(primary.agent.dir().join("old.json"), "[]").unwrap();
     assert!(text(&primary.run(restore)).contains("is the primary datacenter"));
     assert!(!member.run("operator replication detach -restore taken.json").status.success());
+    fs::write(member.agent.dir().join("other.json"), json!([intention("x", "allow")]).to_string())
+        .unwrap();
+    let refusal = text(&member.run("operator replication detach -restore other.json"));
+    assert!(
+        refusal.contains("delete service-router/search") && refusal.contains("with -yes"),
+        "{refusal}"
+    );
+    member.must_run(&format!("{restore} -dry-run"));
     assert_eq!(member.report().role, DatacenterRole::Following);
 
-    member.must_run(restore);
+    member.must_run(&format!("{restore} -backup replaced.json"));
+    assert!(
+        fs::read_to_string(member.agent.dir().join("replaced.json"))
+            .unwrap()
+            .contains("service-router")
+    );
     assert_eq!(member.report().role, DatacenterRole::Independent);
     assert_eq!(without_indexes(member.entries()), without_indexes(saved));
     assert!(member.must_run(restore).contains("0 written, 0 deleted"));

@@ -1,14 +1,21 @@
 //! A development agent with registered services and their sidecars.
 
-use std::{collections::BTreeMap, path::PathBuf, process::Command};
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    process::Command,
+    time::{Duration, Instant},
+};
 
-use harness::{Agent, Process, binary::binary, fetch, ports};
+use harness::{Agent, Process, binary::binary, fetch, ports, wait::pause};
 use serde_json::{Value, json};
 
 use super::{application::Application, client::Client};
 
 /// The name of the calling service.
 pub(crate) const CALLER: &str = "web";
+/// A sidecar reports a new error message within ten seconds.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs each check with the same argument. A failed check does not hide the result of the others.
 macro_rules! run_checks {
@@ -180,6 +187,22 @@ impl Mesh {
         let log = self.agent.dir().join(format!("{id}-restarted.log"));
         *self.sidecar_process(id) = Process::start(self.commands.get_mut(id).unwrap(), &log);
         self.admin_of(id).wait_until_ready(&format!("the sidecar of {id}"));
+    }
+
+    /// Retries `command` until it exits with `code` and prints all of `expected`.
+    #[track_caller]
+    pub(crate) fn expect_output(&self, command: &str, code: i32, expected: &[&str]) -> String {
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        loop {
+            let output = self.agent.cli(&Vec::from_iter(command.split(' ')));
+            let (status, printed) = (output.status.code(), crate::text(&output));
+            if status == Some(code) && expected.iter().all(|part| printed.contains(part)) {
+                assert!(code == 0 || !printed.contains(" reaches "), "{command}: {printed}");
+                return printed;
+            }
+            assert!(Instant::now() < deadline, "{command}: {expected:?}, {status:?}\n{printed}");
+            pause(Duration::from_millis(100));
+        }
     }
 
     pub(crate) fn admin_of(&self, id: &str) -> Client {

@@ -1,23 +1,14 @@
 //! `lictor explain` and `lictor doctor` while HTTP traffic fails or cannot go where it should.
 
-use std::{
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::{net::TcpListener, process::Command};
 
-use harness::{Process, binary::binary, ports, wait::pause};
+use harness::{Process, binary::binary, eventually, ports, tools};
 use serde_json::json;
 
-use crate::{
-    rig::{
-        client::Client,
-        mesh::{CALLER, Mesh, run_checks},
-    },
-    text,
+use crate::rig::{
+    client::Client,
+    mesh::{CALLER, Mesh, run_checks},
 };
-
-/// A sidecar reports a new error message within ten seconds.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The calls from `web` to `api` work. Each other upstream has one fault.
 struct Faults {
@@ -26,24 +17,6 @@ struct Faults {
     guarded: Client,
     legacy: Client,
     dead: Client,
-}
-
-impl Faults {
-    /// Retries `command` until it exits with `code` and prints all of `expected`.
-    #[track_caller]
-    fn expect_output(&self, command: &str, code: i32, expected: &[&str]) -> String {
-        let deadline = Instant::now() + RETRY_TIMEOUT;
-        loop {
-            let output = self.mesh.agent.cli(&Vec::from_iter(command.split(' ')));
-            let (status, printed) = (output.status.code(), text(&output));
-            if status == Some(code) && expected.iter().all(|part| printed.contains(part)) {
-                assert!(code == 0 || !printed.contains(" reaches "), "{command}: {printed}");
-                return printed;
-            }
-            assert!(Instant::now() < deadline, "{command}: {expected:?}, {status:?}\n{printed}");
-            pause(Duration::from_millis(100));
-        }
-    }
 }
 
 #[test]
@@ -80,33 +53,45 @@ fn explain_and_doctor_report_broken_traffic() {
 
 fn working_calls_are_counted(faults: &mut Faults) {
     assert_eq!(faults.api.count_outcomes(50, "GET /")["api"], 50);
-    faults.expect_output("explain web api", 0, &["calls from web succeeded", "web reaches api"]);
+    faults.mesh.expect_output(
+        "explain web api",
+        0,
+        &["calls from web succeeded", "web reaches api"],
+    );
 }
 
 fn ext_authz_service_is_down(faults: &mut Faults) {
     faults.guarded.wait_for_outcome("GET /", "403 external_denied");
     faults.guarded.count_outcomes(10, "GET /");
     let expected = ["external_denied", "reports: the ext-authz service at", "start the ext-authz"];
-    faults.expect_output("explain web guarded", 1, &expected);
-    faults.expect_output("doctor", 1, &["run lictor top guarded"]);
+    faults.mesh.expect_output("explain web guarded", 1, &expected);
+    faults.mesh.expect_output("doctor", 1, &["run lictor top guarded"]);
 }
 
 fn http1_application_is_declared_grpc(faults: &mut Faults) {
     for _ in 0..3 {
         assert_ne!(faults.legacy.outcome("GET /", &[]), "legacy");
     }
-    faults.expect_output("explain web legacy", 1, &["Calls to legacy fail", "Protocol = \"http\""]);
+    faults.mesh.expect_output(
+        "explain web legacy",
+        1,
+        &["Calls to legacy fail", "Protocol = \"http\""],
+    );
 }
 
 fn application_without_checks_is_dead(faults: &mut Faults) {
     faults.dead.wait_for_outcome("GET /", "503 dial_failed");
-    faults.expect_output("explain web dead", 1, &["dial_failed", "start the application of dead"]);
-    faults.expect_output("explain batch dead", 1, &["the calls of other services fail"]);
-    faults.expect_output("doctor", 1, &["run lictor top dead, and lictor explain web dead"]);
+    faults.mesh.expect_output(
+        "explain web dead",
+        1,
+        &["dial_failed", "start the application of dead"],
+    );
+    faults.mesh.expect_output("explain batch dead", 1, &["the calls of other services fail"]);
+    faults.mesh.expect_output("doctor", 1, &["run lictor top dead, and lictor explain web dead"]);
     // A new route to the same application has no calls yet.
     let route = json!({ "Match": { "HTTP": { "PathPrefix": "/new" } } });
     faults.mesh.write_entry("service-router", "dead", json!({ "Routes": [route] }));
-    faults.expect_output("explain -path /new web dead", 1, &["start the application of dead"]);
+    faults.mesh.expect_output("explain -path /new web dead", 1, &["start the application of dead"]);
 }
 
 /// Also checks that old denials are no failure after the intention has changed.
@@ -123,13 +108,21 @@ fn admin_port_belongs_to_another_service(faults: &mut Faults) {
     admin_client.wait_for_outcome("GET /ready", "ready\n");
     batch.wait_for_outcome("GET /", "403 denied");
 
-    faults.expect_output(&format!("explain -sidecar {admin} batch api"), 1, &["failed: denied"]);
+    faults.mesh.expect_output(
+        &format!("explain -sidecar {admin} batch api"),
+        1,
+        &["failed: denied"],
+    );
     let command = format!("explain -sidecar {admin} web api");
-    let printed = faults.expect_output(&command, 0, &["may belong to another service"]);
+    let printed = faults.mesh.expect_output(&command, 0, &["may belong to another service"]);
     assert!(!printed.contains("denied"), "{printed}");
 
     agent.cli_stdout(&["intention", "delete", "batch", "api"]);
-    faults.expect_output("explain batch api", 0, &["the last call failed", "send the call again"]);
+    faults.mesh.expect_output(
+        "explain batch api",
+        0,
+        &["the last call failed", "send the call again"],
+    );
 }
 
 fn failover_target_is_denied(faults: &mut Faults) {
@@ -137,16 +130,24 @@ fn failover_target_is_denied(faults: &mut Faults) {
     faults.mesh.write_entry("service-resolver", "api", failover);
     faults.mesh.agent.cli_stdout(&["intention", "create", "-deny", "web", "backup"]);
     let expected = ["when backup takes over", "lictor intention create -replace web backup"];
-    faults.expect_output("explain web api", 1, &expected);
+    faults.mesh.expect_output("explain web api", 1, &expected);
     faults.mesh.delete_entry("service-resolver", "api");
 }
 
 fn route_is_shadowed(faults: &mut Faults) {
     let routes = ["/", "/new"].map(|path| json!({ "Match": { "HTTP": { "PathPrefix": path } } }));
     faults.mesh.write_entry("service-router", "api", json!({ "Routes": routes }));
-    faults.expect_output("explain web api", 1, &["route 2 is shadowed: route 1", "move route 2"]);
-    faults.expect_output("explain web api -path /new", 1, &["route 2 matches this request too"]);
-    faults.expect_output("explain web api -path /old", 0, &["route 1 applies"]);
+    faults.mesh.expect_output(
+        "explain web api",
+        1,
+        &["route 2 is shadowed: route 1", "move route 2"],
+    );
+    faults.mesh.expect_output(
+        "explain web api -path /new",
+        1,
+        &["route 2 matches this request too"],
+    );
+    faults.mesh.expect_output("explain web api -path /old", 0, &["route 1 applies"]);
     faults.mesh.delete_entry("service-router", "api");
 }
 
@@ -156,8 +157,8 @@ fn subset_filter_has_a_typo(faults: &mut Faults) {
     faults.mesh.write_entry("service-resolver", "api", resolver);
     faults.api.wait_for_outcome("GET /", "503 no_endpoints");
     let expected = ["matches 0 of 1 instances: Service.Meta.Version", "web to subset v1 of api"];
-    faults.expect_output("doctor", 1, &expected);
-    faults.expect_output("explain web api", 1, &["subset v1 of api (no healthy instance)"]);
+    faults.mesh.expect_output("doctor", 1, &expected);
+    faults.mesh.expect_output("explain web api", 1, &["subset v1 of api (no healthy instance)"]);
     faults.mesh.delete_entry("service-resolver", "api");
 }
 
@@ -166,6 +167,53 @@ fn sidecar_of_the_caller_is_stopped(faults: &mut Faults) {
     let expected = ["web does not reach api", "is stopped", "connect proxy -sidecar-for web"];
     for health in ["pass", "fail"] {
         faults.mesh.set_health(CALLER, health);
-        faults.expect_output("explain web api", 1, &expected);
+        faults.mesh.expect_output("explain web api", 1, &expected);
     }
+}
+
+#[test]
+fn hung_application_is_broken() {
+    let mut mesh = Mesh::start("http");
+    let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+    hung.set_nonblocking(true).unwrap();
+    mesh.start_sidecar("api", "api", hung.local_addr().unwrap().port(), 1);
+    mesh.agent.wait_for_passing("api-sidecar-proxy", 1);
+    let [api] = mesh.start_caller(["api"]);
+    let request = api.start_request("GET /", &[]);
+    let _accepted = eventually("the request", || hung.accept().ok());
+    drop(request);
+    for command in ["doctor", "explain web api"] {
+        mesh.expect_output(command, 1, &["1 of 1 calls", "the caller gave up"]);
+    }
+}
+
+#[test]
+fn sidecar_without_a_stream_makes_a_deny_uncertain() {
+    check_proxy_without_a_stream(Mesh::start("tcp"));
+}
+
+#[test]
+#[ignore = "needs pip3 and a download of Envoy"]
+fn envoy_without_a_stream_makes_a_deny_uncertain() {
+    let mut mesh = Mesh::start("tcp");
+    mesh.envoy = Some(tools::envoy());
+    check_proxy_without_a_stream(mesh);
+}
+
+fn check_proxy_without_a_stream(mut mesh: Mesh) {
+    let _application = mesh.start_instance("api", "api");
+    mesh.start_caller(["api"]);
+    let sources = json!([{ "Name": CALLER, "Action": "deny" }]);
+    mesh.write_entry("service-intentions", "api", json!({ "Sources": sources }));
+    mesh.expect_output("doctor", 0, &[]);
+    mesh.expect_output("explain web api", 1, &["broken   intention"]);
+    // The TTL check keeps passing.
+    mesh.sidecar_process("api").kill();
+    let problem = "may follow old intentions";
+    mesh.expect_output("doctor", 2, &["api-sidecar-proxy", problem]);
+    mesh.expect_output("top -once", 0, &[problem]);
+    let explained = crate::text(&mesh.agent.cli(&["explain", CALLER, "api"]));
+    assert!(explained.contains("unknown  intention"), "{explained}");
+    mesh.restart_sidecar("api");
+    mesh.expect_output("doctor", 0, &[]);
 }

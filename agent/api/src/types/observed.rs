@@ -31,6 +31,9 @@ pub struct Observation {
     /// observed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub other_datacenters: Vec<String>,
+    /// The datacenter in which this one's intentions are written. Older servers omit it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub policy_datacenter: String,
 }
 
 /// The intentions that the observed calls need under default deny.

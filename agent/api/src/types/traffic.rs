@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::proxy_problem::ProxyProblem;
 use crate::{namespace::is_namespace_name, spiffe::is_service_name};
 
 /// Path of the endpoint that returns a [`TrafficSummary`].
@@ -40,6 +41,9 @@ pub struct TrafficSummary {
     /// Sorted by source, destination, their datacenters, subset, route and gateway.
     pub rows: Vec<TrafficRow>,
     pub coverage: Coverage,
+    /// Sorted. Like the coverage, they do not depend on `?service`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<ProxyProblem>,
 }
 
 /// The calls from one service to one subset of another service, over one route and gateway.
@@ -121,7 +125,7 @@ pub enum TrafficStatus {
     /// There was no call, and no connection is open.
     #[default]
     Idle,
-    /// Less than 1% of the calls have failed.
+    /// Less than 1% of the calls have failed, apart from a few abandoned ones.
     Ok,
     /// Calls have failed, but enough successful calls have followed.
     Recovered,
@@ -136,7 +140,8 @@ pub enum TrafficStatus {
 #[serde(rename_all = "PascalCase", default)]
 pub struct TrafficCounts {
     pub requests: u64,
-    /// The requests that the mesh failed or denied, or that got a server error from the application.
+    /// The requests that the mesh failed or denied, that got a server error from the application, or
+    /// that were abandoned without a response.
     pub errors: u64,
     /// The errors that were denials.
     pub denied: u64,
@@ -186,6 +191,9 @@ pub struct SilentProxy {
     pub node: String,
     #[serde(rename = "ProxyID")]
     pub proxy_id: String,
+    /// Whether a health check fails, so that the proxy has probably stopped.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_critical: bool,
 }
 
 /// A target of a route that gets traffic, although neither it nor a failover target has a healthy

@@ -23,11 +23,19 @@ pub(crate) enum EntryFile {
 
 /// Reads a file, or stdin for `-`.
 pub(crate) fn read(file: &str) -> anyhow::Result<EntryFile> {
+    decode(&load(file)?)
+}
+
+pub(crate) fn load(file: &str) -> anyhow::Result<String> {
     let text = match file {
         "-" => output::read_text_argument(file),
         file => output::read_text_argument(&format!("@{file}")),
     };
-    parse(&text.context("Failed to load data")?).context("Failed to decode config entry input")
+    text.context("Failed to load data")
+}
+
+pub(crate) fn decode(text: &str) -> anyhow::Result<EntryFile> {
+    parse(text).context("Failed to decode config entry input")
 }
 
 /// Parses one entry, a JSON list, a `config_entries` block or Kubernetes resources.

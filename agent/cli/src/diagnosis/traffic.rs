@@ -5,7 +5,11 @@ use std::time::Duration;
 use http::StatusCode;
 use lictor_api::{
     client::Client,
-    types::traffic::{FailureCount, TRAFFIC_PATH, TrafficRow, TrafficSummary},
+    traffic::{ABANDONED_REASON, MAX_ROUND_REUSE},
+    types::{
+        proxy_problem::{ProxyProblem, ProxyProblemCode},
+        traffic::{FailureCount, TRAFFIC_PATH, TrafficRow, TrafficSummary},
+    },
 };
 use serde::de::DeserializeOwned;
 
@@ -50,11 +54,26 @@ pub(crate) async fn fetch_evidence<T: DeserializeOwned>(
     Ok(Some(Visible { value, is_filtered }))
 }
 
+/// A proxy can start after a round of reports, so it counts as disconnected only if it misses two.
 pub(crate) async fn fetch_traffic(
     client: &Client,
     query: &[(&str, &str)],
 ) -> Evidence<TrafficSummary> {
-    fetch_evidence(client, TRAFFIC_PATH, query).await
+    let is_disconnected = |problem: &ProxyProblem| problem.code == ProxyProblemCode::Disconnected;
+    let first = fetch_evidence::<TrafficSummary>(client, TRAFFIC_PATH, query).await?;
+    let suspects = match first {
+        Some(first) if first.value.problems.iter().any(is_disconnected) => first.value.problems,
+        first => return Ok(first),
+    };
+    tokio::time::sleep(MAX_ROUND_REUSE).await;
+    let mut second = fetch_evidence::<TrafficSummary>(client, TRAFFIC_PATH, query).await?;
+    if let Some(second) = &mut second {
+        second
+            .value
+            .problems
+            .retain(|it| !is_disconnected(it) || suspects.binary_search(it).is_ok());
+    }
+    Ok(second)
 }
 
 pub(crate) fn visible<T>(evidence: &Evidence<T>) -> Option<&T> {
@@ -156,6 +175,7 @@ fn describe_reason(row: &TrafficRow, reason: &str) -> String {
         }
         "jwt_refused" => "a required JWT is missing or invalid",
         "external_denied" => "the ext-authz service denied the call or failed",
+        ABANDONED_REASON => "the caller gave up before any response",
         "no_endpoints" => "no healthy instance",
         "no_route" => "no route of the gateway matches",
         "invalid_route" => "the gateway cannot serve the route",

@@ -15,8 +15,13 @@ use super::{
 };
 use crate::{
     diagnosis::{
-        FetchError, Finding, Verdict, expiry_finding, format_duration, one_line, probe::PortState,
+        FetchError, Finding, Verdict, expiry_finding, format_duration,
+        gateway::GATEWAY,
+        one_line,
+        probe::PortState,
+        proxies::{self, PROXY},
         shell_quote,
+        traffic::visible,
     },
     resolve::DnsResult,
 };
@@ -108,6 +113,8 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     findings.extend(envoy::findings(&facts.envoy_problems));
     let has_operator = facts.own.as_ref().is_ok_and(|own| own.diagnosis.operator.is_some());
     findings.extend(rebuild::findings(&facts.rebuild, has_operator));
+    findings
+        .extend(proxies::findings(visible(&facts.traffic).into_iter().flat_map(|it| &it.problems)));
     findings.extend(degraded::findings(&facts.degraded));
     findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
     findings.extend(gateways::findings(
@@ -115,6 +122,10 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         facts.links.warnings(),
         &facts.namespace_wildcards.owners,
     ));
+    // The gateway check reads only the configuration, which must not look like a working gateway.
+    if findings.iter().any(|it| it.subject == PROXY) {
+        findings.retain(|it| it.subject != GATEWAY || it.verdict != Verdict::Ok);
+    }
     findings.extend(critical_services_finding(facts));
     findings.extend(advertised_address_finding(facts));
     findings.extend(clock_skew_findings(facts));
@@ -125,7 +136,8 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         findings.extend(rejected_registration_finding(own));
         findings.extend(disk_space_finding(own));
         findings.extend(own.diagnosis.certificates.iter().map(|(file, at)| {
-            let mend = "run lictor tls cert create for a new certificate, then lictor reload";
+            let mend =
+                "renew the file, for example with lictor tls cert create, then run lictor reload";
             expiry_finding(
                 "certificate",
                 &format!("the certificate in {file}"),

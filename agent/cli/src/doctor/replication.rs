@@ -55,6 +55,17 @@ impl Federation {
         }
     }
 
+    /// Returns the reachable datacenters that have the same config entries as this one.
+    pub(super) fn sharing_datacenters(&self) -> Vec<&str> {
+        let Self::Reports(own, others) = self else { return Vec::new() };
+        let shares = |report: &ReplicationReport| {
+            report.role != DatacenterRole::Independent
+                && report.primary_datacenter == own.primary_datacenter
+        };
+        let reports = others.iter().filter_map(|other| other.report.as_ref());
+        reports.filter(|it| shares(own) && shares(it)).map(|it| it.datacenter.as_str()).collect()
+    }
+
     /// Returns the findings about this datacenter and its primary, and those about the others.
     pub(super) fn findings(&self) -> (Vec<Finding>, Vec<Finding>) {
         let (own, others) = match self {

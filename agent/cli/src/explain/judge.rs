@@ -13,7 +13,7 @@ use super::{
     authorization, catalog, connection, envoy,
     facts::ExplainFacts,
     gateway::{self, LISTENER},
-    hops, naming, pods,
+    hops, naming, pods, proxies,
     rebuild::rebuild_finding,
     remote,
     replication::replication_finding,
@@ -21,7 +21,7 @@ use super::{
     service_backend, traffic,
 };
 use crate::diagnosis::{
-    DiagnosisReport, FetchError, Finding, Verdict, envoy::ENVOY, gateway::GATEWAY,
+    DiagnosisReport, FetchError, Finding, Verdict, envoy::ENVOY, gateway::GATEWAY, proxies::PROXY,
     repeats_missing_link, traffic::TRAFFIC, unapplied_findings,
 };
 
@@ -57,6 +57,7 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     // List the problems that proxies reported first, before problems that are only inferred from
     // the configuration.
     findings.extend(envoy::envoy_findings(facts));
+    findings.extend(proxies::proxy_findings(facts));
     findings.extend(connection::connection_failure_findings(facts));
     if let Some(kind) = facts.gateway_kind() {
         findings.extend(gateway::gateway_findings(facts, kind));
@@ -71,9 +72,10 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
         findings.extend(remote::other_upstream_findings(facts));
     }
     findings.extend(path_findings(facts));
+    proxies::doubt_denials(facts, &mut findings);
     findings.extend(traffic::traffic_findings(facts));
     // These steps only repeat the configuration, which must not look like a working path.
-    if ["caller", GATEWAY, ENVOY].into_iter().any(|subject| has_failed(&findings, subject)) {
+    if ["caller", GATEWAY, ENVOY, PROXY].into_iter().any(|subject| has_failed(&findings, subject)) {
         findings.retain(|it| it.verdict != Verdict::Ok || !matches!(it.subject, "way" | TRAFFIC));
     }
     if has_failed(&findings, TRAFFIC) {
@@ -169,8 +171,8 @@ pub(super) fn build_explain_report(
         let text = &it.text;
         match it.subject {
             TRAFFIC => format!("Calls to {destination} fail: {text}"),
-            // Envoy keeps the last accepted configuration, and other instances may be intact.
-            ENVOY => format!("{source} may not reach {destination}: {text}"),
+            // Other instances, listeners or an earlier configuration may still serve the calls.
+            ENVOY | PROXY => format!("{source} may not reach {destination}: {text}"),
             "route" | "failover" => {
                 format!("{source} cannot use every route and target of {destination}: {text}")
             }

@@ -4,8 +4,11 @@ mod advice;
 
 use std::cmp::Reverse;
 
-use lictor_api::types::traffic::{
-    CountedBy, FailureCount, SilentProxy, TrafficRow, TrafficStatus, TrafficSummary,
+use lictor_api::{
+    traffic::ABANDONED_REASON,
+    types::traffic::{
+        CountedBy, FailureCount, SilentProxy, TrafficRow, TrafficStatus, TrafficSummary,
+    },
 };
 
 use self::advice::{failure_finding, has_envoy_destination, is_authorizer_down};
@@ -164,9 +167,8 @@ fn shared_failure_verdict(facts: &ExplainFacts, row: &TrafficRow) -> Option<Verd
         "denied" | "external_denied" if is_authorizer_down(facts, row) => Some(Verdict::Broken),
         // Envoy denies a TCP caller in the handshake.
         "handshake_failed" if has_envoy_destination(facts, row) => None,
-        "external_denied" | "connect_failed" | "handshake_failed" | "request_timeout" => {
-            Some(Verdict::Warning)
-        }
+        "external_denied" | "connect_failed" | "handshake_failed" | "request_timeout"
+        | ABANDONED_REASON => Some(Verdict::Warning),
         reason => is_application_error(reason).then_some(Verdict::Warning),
     }
 }

@@ -39,8 +39,8 @@ pub(super) fn describe_observation(observation: &Observation) -> Vec<String> {
     if !observation.other_datacenters.is_empty() {
         let others = Vec::from_iter(observation.other_datacenters.iter().map(String::as_str));
         lines.push(format!(
-            "Warning: only calls from or to this datacenter were observed, but replicated \
-             intentions also apply in others. Repeat the command with -datacenter for: {}.",
+            "Warning: the calls of some datacenters are missing, and replicated intentions also \
+             apply there. Repeat the command with -datacenter for: {}.",
             list_datacenters(&others)
         ));
     }

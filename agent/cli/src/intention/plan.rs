@@ -12,7 +12,7 @@ use lictor_api::{
     },
 };
 
-use super::{observation::describe_observation, resources::read_resource};
+use super::{datacenters::fetch_all, observation::describe_observation, resources::read_resource};
 use crate::{
     Subcommand,
     api_flags::ApiFlags,
@@ -48,7 +48,8 @@ impl Subcommand for PlanCommand {
     const ABOUT: &'static str = "Show how a change would affect the observed calls";
     const DETAILS: &'static str = "\
 Lists the observed pairs of services whose decision would change. The command writes nothing. It
-reads the files of 'lictor config write', and every format of 'lictor intention suggest'.
+reads the files of 'lictor config write', and every format of 'lictor intention suggest'. It asks
+all datacenters that share the intentions.
 
 A decision is allow, deny, partial or unknown. 'partial' means that L7 permissions or a JWT
 requirement allow only some requests. 'unknown' means that the permissions would change, because
@@ -73,7 +74,8 @@ Exit codes: 0 if the plan was computed, 1 for an error. See also -detailed-exitc
             None => Vec::new(),
         };
         let request = PlanRequest { entries, default_deny: self.default_deny };
-        let plan = fetch_plan(&client, &request).await.context("Error planning the change")?;
+        let plan = fetch_all(self.api.config()?, async |client| fetch_plan(client, &request).await);
+        let plan = Box::pin(plan).await.context("Error planning the change")?;
         let observation = describe_observation(&plan.observation).join("\n");
         if self.format == "json" {
             output::print_error_line(observation);
@@ -81,8 +83,12 @@ Exit codes: 0 if the plan was computed, 1 for an error. See also -detailed-exitc
         } else {
             output::print_text(&format!("{observation}\n\n{}", describe_changes(&plan)));
         }
-        let Observation { pairs, has_overflow, is_filtered, .. } = plan.observation;
-        let is_incomplete = pairs == 0 || has_overflow || is_filtered;
+        let Observation { pairs, has_overflow, is_filtered, ref coverage, .. } = plan.observation;
+        let is_incomplete = pairs == 0
+            || has_overflow
+            || is_filtered
+            || !plan.observation.other_datacenters.is_empty()
+            || coverage.silent_proxies.iter().any(|proxy| !proxy.is_critical);
         if self.detailed_exitcode && (is_incomplete || plan.changes.iter().any(is_access_at_risk)) {
             return Ok(ExitCode::from(EXIT_ACCESS_AT_RISK));
         }

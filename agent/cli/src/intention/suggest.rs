@@ -14,6 +14,7 @@ use lictor_api::{
 use serde_json::Value;
 
 use super::{
+    datacenters::fetch_all,
     observation::describe_observation,
     resources::{ResourceWriter, StoredEntries, index_stored_entries},
     syntax::{to_hcl, to_yaml},
@@ -45,7 +46,8 @@ impl Subcommand for SuggestCommand {
     const ABOUT: &'static str = "Print the intentions that observed calls need under default deny";
     const DETAILS: &'static str = "\
 Each entry also has the existing sources of its destination. The command writes nothing. Standard
-output has only the entries. The observed period and all notes go to standard error.
+output has only the entries. The observed period and all notes go to standard error. The command
+asks all datacenters that share the intentions.
 
 Examples:
   lictor intention suggest > intentions.hcl
@@ -66,7 +68,10 @@ With -format=crd, the exit code is 1 if an entry is omitted because it has no eq
         let owners = Box::pin(NameOwners::fetch(&client)).await;
         let destination = self.destination.as_deref().filter(|it| !it.is_empty());
         let destination = destination.map(|given| owners.resolve(given));
-        let suggestion = self.fetch(&client, destination.as_deref()).await;
+        let suggestion = Box::pin(fetch_all(self.api.config()?, async |client| {
+            self.fetch(client, destination.as_deref()).await
+        }))
+        .await;
         let suggestion = suggestion.context("Error suggesting intentions")?;
         output::print_error_line(describe_suggestion(&suggestion, destination.as_deref()));
         let entries = Vec::from_iter(suggestion.entries.iter().map(without_server_fields));

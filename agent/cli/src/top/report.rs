@@ -123,6 +123,8 @@ fn coverage_notes(summary: &TrafficSummary, is_partial: bool) -> Vec<String> {
         let note = "NAME.NAMESPACE.svc: outside the mesh. Calls use no mTLS and no intentions.";
         notes.push(note.to_owned());
     }
+    let problems = crate::diagnosis::proxies::findings(&summary.problems).into_iter();
+    notes.extend(problems.map(|finding| format!("Problem: {}.", finding.text)));
     notes.extend(describe_silent_proxies(&summary.coverage));
     if is_partial {
         notes.push(

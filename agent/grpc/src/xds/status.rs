@@ -1,4 +1,5 @@
-//! Submits the status report of an Envoy, which cannot report by itself.
+//! Submits the status report of an Envoy, which cannot report by itself. A report in each traffic
+//! round shows that the Envoy is connected.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,9 +10,11 @@ use lictor_api::{
         v1::{ConnectionFailure, SidecarStatus},
     },
     server::{PROTOCOL_VERSION, v1::StoreSidecarReportRequest},
+    traffic::v1::{Reporter, TrafficReport},
     types::connect::LeafCert,
 };
-use lictor_server::Server;
+use lictor_core::feature_level::ENVOY_ROUNDS_LEVEL;
+use lictor_server::{Server, traffic::RoundParticipant};
 use lictor_xds::{EnvoyVersion, Problem};
 use tokio::time::{Instant, sleep_until};
 
@@ -32,6 +35,10 @@ pub(super) struct StatusReporter {
     retry_at: Instant,
     /// Resolves to whether the leader has the report.
     submission: Option<BoxFuture<'static, bool>>,
+    rounds: RoundParticipant,
+    /// The round that `submission` answers.
+    round: Option<u64>,
+    sequence_id: u64,
 }
 
 impl StatusReporter {
@@ -46,6 +53,9 @@ impl StatusReporter {
         let number = version.map(|version| format!(" {version}")).unwrap_or_default();
         let version = format!("{ENVOY_VERSION_PREFIX}{number}");
         Self {
+            rounds: server.join_traffic_rounds(),
+            round: None,
+            sequence_id: rand::random(),
             server,
             identity,
             status: SidecarStatus { version, ..SidecarStatus::default() },
@@ -103,13 +113,22 @@ impl StatusReporter {
                 }
                 self.submission = None;
             }
+            if let Some(round) = self.round.take() {
+                self.rounds.record_answer(round);
+            }
             let has_problems = !self.problems.is_empty();
-            if has_problems && self.retry_at <= self.due {
-                sleep_until(self.retry_at).await;
+            let is_retry_next = has_problems && self.retry_at <= self.due;
+            tokio::select! {
+                () = sleep_until(if is_retry_next { self.retry_at } else { self.due }) => {}
+                round = self.rounds.next_round() => {
+                    (self.round, self.submission) = (Some(round), self.submit_in_round(round));
+                    continue;
+                }
+            }
+            if is_retry_next {
                 self.retry_at = Instant::now() + PROBLEM_PERIOD;
                 return;
             }
-            sleep_until(self.due).await;
             self.due = Instant::now() + if has_problems { PROBLEM_PERIOD } else { REPORT_PERIOD };
             self.submission = Some(self.submit());
         }
@@ -120,6 +139,21 @@ impl StatusReporter {
         let (server, report) =
             (self.server.clone(), StoreSidecarReportRequest { status, ..self.identity.clone() });
         Box::pin(async move { server.submit_sidecar_report(report).await.is_ok() })
+    }
+
+    fn submit_in_round(&self, round: u64) -> Option<BoxFuture<'static, bool>> {
+        // An older leader would take the report for proof that Envoy's calls are counted.
+        if self.server.store().snapshot().cluster.feature_level < ENVOY_ROUNDS_LEVEL {
+            return None;
+        }
+        let StoreSidecarReportRequest { node, proxy_id, service, .. } = self.identity.clone();
+        let reporter = Reporter { node, proxy_id, service, sequence_id: self.sequence_id };
+        let report = TrafficReport { round, status: Some(self.status.clone()), ..<_>::default() };
+        let server = self.server.clone();
+        Some(Box::pin(async move {
+            server.submit_traffic_report(reporter, report).await;
+            true
+        }))
     }
 
     fn failure(&self, problem: &Problem) -> ConnectionFailure {

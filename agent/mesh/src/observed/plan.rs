@@ -9,7 +9,7 @@ use lictor_api::types::{
     traffic::is_unidentified_caller,
 };
 use lictor_core::{
-    fsm::{self, Command, ConfigEntryCommand},
+    fsm::{self, Command, ConfigEntryCommand, Response},
     state::{State, observed_calls::ObservedPair, watch::ChangedTopics},
 };
 
@@ -37,7 +37,10 @@ pub struct Rehearsal<'a> {
 
 impl<'a> Rehearsal<'a> {
     pub fn new(state: &'a State) -> Self {
-        Self { before: state, after: state.clone() }
+        // A secondary rejects local writes, but gets the same entries through its primary.
+        let mut after = state.clone();
+        after.replication = <_>::default();
+        Self { before: state, after }
     }
 
     /// Writes an entry that has passed [`validation::check_entry`] to the copy.
@@ -55,8 +58,10 @@ impl<'a> Rehearsal<'a> {
         let command = Command::ConfigEntry(Box::new(command));
         validation::check_change(&self.after, &command)?;
         let index = self.after.raft_index() + 1;
-        fsm::apply(&mut self.after, index, command, &mut ChangedTopics::default());
-        Ok(())
+        match fsm::apply(&mut self.after, index, command, &mut ChangedTopics::default()) {
+            Response::Rejected(rejection) => Err(InvalidEntry::Rule(rejection.to_string())),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the pairs whose decision the writes would change, in the order of `pairs`.

@@ -13,6 +13,7 @@
 //! Listeners open before a certificate is available, and handshakes fail until then.
 
 use std::{
+    collections::BTreeMap,
     net::IpAddr,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -33,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
 use super::{
-    CaError, MeshCa,
+    CaError, MeshCa, file_expiry,
     renewal::CertificateRenewalSchedule,
     sign::{self, CertificateIdentity},
 };
@@ -68,6 +69,7 @@ struct ListenerSettings {
     grpc_from_files: Option<Arc<ServerConfig>>,
     /// The names in the operator's certificates for HTTPS and gRPC.
     names_in_files: Vec<String>,
+    expiry_times: BTreeMap<String, i64>,
 }
 
 /// TLS files that have been loaded but not yet applied to the listeners.
@@ -87,6 +89,7 @@ impl ListenerFiles {
         }
         Ok(Self {
             settings: ListenerSettings {
+                expiry_times: file_expiry::read(config),
                 https_from_files: server_config_from_files("https", &tls.https)?.map(Arc::new),
                 grpc_from_files: server_config_from_files("grpc", &tls.grpc)?.map(Arc::new),
                 grpc_clients: material::client_authorities("grpc", &tls.grpc)?,
@@ -156,6 +159,11 @@ impl StagedTlsFiles<'_> {
 }
 
 impl ListenerTls {
+    /// Returns the expiry of each TLS file as it was loaded, in Unix seconds.
+    pub fn expiry_times(&self) -> BTreeMap<String, i64> {
+        self.settings.borrow().expiry_times.clone()
+    }
+
     /// Loads and applies the configured TLS files, if any.
     pub fn load(config: &RuntimeConfig) -> Result<Self, TlsError> {
         let this = Self::default();

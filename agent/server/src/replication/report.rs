@@ -20,7 +20,12 @@ const MAX_LAG_SECONDS: f64 = 5.0;
 const MAX_NAMED_ENTRIES: usize = 5;
 
 /// Returns the report of this leader's datacenter.
-pub fn report(config: &RuntimeConfig, state: &State, progress: &Progress) -> ReplicationReport {
+pub fn report(
+    config: &RuntimeConfig,
+    state: &State,
+    progress: &Progress,
+    lost_datacenters: &[String],
+) -> ReplicationReport {
     let role = state.datacenter_role(config.is_secondary_server());
     let (own, primary) = (&config.datacenter, &config.primary_datacenter);
     let mut problems = Vec::new();
@@ -54,6 +59,7 @@ pub fn report(config: &RuntimeConfig, state: &State, progress: &Progress) -> Rep
     }
     let other_datacenters = progress.other_datacenters().clone();
     problems.extend(other_datacenters.iter().filter_map(|other| conflict(own, primary, other)));
+    problems.extend(lost_datacenters.iter().map(|name| lost_datacenter_problem(name)));
     problems.sort_by_key(|problem| !problem.is_error);
     ReplicationReport {
         datacenter: own.clone(),
@@ -131,6 +137,17 @@ fn role_problem(
         }
     };
     Some(ReplicationProblem { is_error, message, fix })
+}
+
+fn lost_datacenter_problem(name: &str) -> ReplicationProblem {
+    ReplicationProblem {
+        is_error: false,
+        message: format!("all servers of datacenter {name} have failed or are unreachable"),
+        fix: format!(
+            "start them or repair the network; if the datacenter is gone, run `lictor force-leave \
+             -wan -prune NODE.{name}` for each of them"
+        ),
+    }
 }
 
 fn held_back_problem(entries: &[HeldBackEntry]) -> Option<ReplicationProblem> {

@@ -15,6 +15,7 @@ use lictor_api::{
             StoreSidecarReportRequest, SummarizeTrafficRequest, peer_client::PeerClient,
         },
     },
+    traffic::MAX_ROUND_REUSE,
     types::traffic::{TrafficRow, TrafficSummary},
 };
 use lictor_consensus::{ConsensusError, Peer};
@@ -30,7 +31,6 @@ use crate::Server;
 const REMOTE_ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Reads share a round for this multiple of its duration, which limits the load that they cause.
 const ROUND_REUSE_FACTOR: u32 = 10;
-const MAX_ROUND_REUSE: Duration = Duration::from_secs(2);
 
 /// The totals of the current term. They are empty on a follower.
 #[derive(Default)]
@@ -94,7 +94,7 @@ impl LeaderTotals {
         request: &SummarizeTrafficRequest,
     ) -> Result<(TrafficSummary, Vec<ReportingProxy>), ConsensusError> {
         let round = self.recent_round(server).await?;
-        let TrafficSummary { since, seconds, rows, .. } = &round.summary;
+        let TrafficSummary { since, seconds, rows, problems, .. } = &round.summary;
         let is_selected = |row: &&TrafficRow| {
             request.with_rows && (request.service.is_empty() || row.involves(&request.service))
         };
@@ -103,7 +103,9 @@ impl LeaderTotals {
             false => TrafficRow { history: Vec::new(), ..row },
         });
         let (since, seconds, rows) = (since.clone(), *seconds, rows.collect());
-        Ok((TrafficSummary { since, seconds, rows, ..<_>::default() }, round.reporting.clone()))
+        let summary =
+            TrafficSummary { since, seconds, rows, problems: problems.clone(), ..<_>::default() };
+        Ok((summary, round.reporting.clone()))
     }
 
     /// Frees the totals that are too old, or that belong to an earlier term.
@@ -135,7 +137,7 @@ impl LeaderTotals {
         if own_term(server)? != term {
             return Err(ConsensusError::NoLeader);
         }
-        let (rows, period, reporting) = self.with_window(term, |window, now| {
+        let (rows, period, mut reporting) = self.with_window(term, |window, now| {
             (window.rows(id, now), now - window.start(now), window.proxies_heard_since(began))
         });
         let since = Timestamp::from_second(Timestamp::now().as_second() - period / 1000);
@@ -143,6 +145,7 @@ impl LeaderTotals {
             since: since.unwrap_or_default().to_string(),
             seconds: period.unsigned_abs() / 1000,
             rows,
+            problems: server.read_statuses(&mut reporting),
             ..TrafficSummary::default()
         };
         let reusable_until = started + MAX_ROUND_REUSE.min(started.elapsed() * ROUND_REUSE_FACTOR);

@@ -4,7 +4,8 @@ use std::{array, cmp::Reverse};
 
 use lictor_api::{
     traffic::{
-        DENIAL_REASONS, LATENCY_BOUNDS_MICROS, LATENCY_BUCKETS, MAX_REASONS, OTHER_REASON, v1,
+        ABANDONED_REASON, DENIAL_REASONS, LATENCY_BOUNDS_MICROS, LATENCY_BUCKETS, MAX_REASONS,
+        OTHER_REASON, v1,
     },
     types::traffic::{FailureCount, TrafficCounts, TrafficPoint, TrafficRow, TrafficStatus},
 };
@@ -22,6 +23,9 @@ const RECENT: Resolution = Resolution { step: 10_000, slots: 7 };
 const MIN_RATE_PERIOD: Millis = 5_000;
 /// A series fails from this share of errors.
 const FAILING_SHARE: f64 = 0.01;
+/// Healthy callers cancel some requests, so abandoned ones count only from this share and number.
+const HANGING_SHARE: f64 = 0.1;
+const MIN_HANGING_REQUESTS: u64 = 3;
 const MAX_REASON_BYTES: usize = 32;
 /// The position of [`OTHER_REASON`] in the failure counts.
 const OTHER_POSITION: usize = MAX_REASONS - 1;
@@ -235,12 +239,18 @@ impl Series {
         if recent.requests == 0 && open_connections == 0 {
             return TrafficStatus::Idle;
         }
-        if recent.error_share() < FAILING_SHARE {
+        let share = |count: u64| count as f64 / recent.requests.max(1) as f64;
+        let abandoned = recent.failures.iter().find(|it| it.reason == ABANDONED_REASON);
+        let abandoned = abandoned.map_or(0, |it| it.count);
+        let hangs = abandoned >= MIN_HANGING_REQUESTS.min(recent.requests)
+            && share(abandoned) >= HANGING_SHARE;
+        let errors = if hangs { recent.errors } else { recent.errors - abandoned };
+        if share(errors) < FAILING_SHARE {
             return TrafficStatus::Ok;
         }
         if self.recovery.is_complete(recent.requests, recent.errors) {
             TrafficStatus::Recovered
-        } else if recent.denied == recent.errors {
+        } else if recent.denied == errors {
             TrafficStatus::Denied
         } else {
             TrafficStatus::Failing
@@ -302,4 +312,21 @@ fn quantile_ms(buckets: &[u64; LATENCY_BUCKETS], quantile: f64) -> Option<f64> {
 
 fn thousandths(number: f64) -> f64 {
     (number * 1000.0).round() / 1000.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_high_share_of_abandoned_requests_fails() {
+        for (requests, count, is_failing) in
+            [(1, 1, true), (5, 2, false), (30, 3, true), (100, 9, false)]
+        {
+            let failures = vec![FailureCount { reason: ABANDONED_REASON.to_owned(), count }];
+            let recent = TrafficCounts { requests, errors: count, failures, ..<_>::default() };
+            let status = Series::default().status(&recent, 0);
+            assert_eq!(status == TrafficStatus::Failing, is_failing, "{count} of {requests}");
+        }
+    }
 }

@@ -170,6 +170,8 @@ impl Window {
         let proxy = ReportingProxy {
             node: fold(&reporter.node).into_owned(),
             proxy_id: reporter.proxy_id.clone(),
+            is_envoy: false,
+            service: reporter.service.clone(),
         };
         let mut current = KnownReporter { proxy, sequence, last_heard: now };
         match self.reporters.entry((reporter.service.clone(), reporter.sequence_id)) {
@@ -219,7 +221,7 @@ impl Window {
 
     pub(super) fn proxies_heard_since(&self, time: Millis) -> Vec<ReportingProxy> {
         let heard = self.reporters.values().filter(|reporter| reporter.last_heard >= time);
-        heard.filter(|it| !it.proxy.proxy_id.is_empty()).map(|it| it.proxy.clone()).collect()
+        heard.map(|it| it.proxy.clone()).collect()
     }
 
     /// Returns the rows after the round `round`. Each pair of services has the rows of one side.

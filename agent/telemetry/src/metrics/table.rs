@@ -36,6 +36,9 @@ macro_rules! metrics {
 }
 
 metrics! {
+    /// Time until the first of the agent's loaded TLS files expires, including chains and `ca_file`.
+    /// Negative after its expiry.
+    gauge Seconds "agent.tls.cert.expiry" => AGENT_CERTIFICATE_EXPIRY [];
     /// Duration of HTTP requests, including blocking queries. `path` is the route, with `_` for its
     /// variable part.
     sample Milliseconds "api.http" => API_HTTP ["method", "path"];

@@ -102,7 +102,10 @@ pub fn versions(oldest: MinVersion) -> &'static [&'static SupportedProtocolVersi
     }
 }
 
-fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub fn certificates(
+    what: &'static str,
+    path: &Path,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let failed = |source| TlsError::File { what, path: path.to_owned(), source };
     let text = read_pem_file(path).map_err(failed)?;
     CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(failed)

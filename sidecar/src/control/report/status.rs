@@ -23,7 +23,11 @@ use tokio_util::sync::CancellationToken;
 use super::client::ReportClient;
 use crate::{
     access_log::failures::{Failure, FailureTexts, Failures, LINK_UNUSABLE, unix_seconds_now},
-    control::{servers, snapshot::Snapshot, state::State},
+    control::{
+        servers,
+        snapshot::Snapshot,
+        state::{Listeners, State},
+    },
     outcome::Side,
     tls::certs::Identity,
 };
@@ -41,6 +45,7 @@ pub(super) struct StatusTracker {
     failures: watch::Receiver<VecDeque<Failure>>,
     failure_store: Arc<Failures>,
     snapshots: watch::Receiver<Arc<Snapshot>>,
+    listeners: watch::Receiver<Listeners>,
     replaced: CancellationToken,
     /// The certificate expiry in the latest status.
     reported_expiry: Option<SystemTime>,
@@ -60,6 +65,7 @@ impl StatusTracker {
             failures: state.failures.subscribe(),
             failure_store: Arc::clone(&state.failures),
             snapshots: state.snapshot.subscribe(),
+            listeners: state.listeners.subscribe(),
             replaced: state.replaced.clone(),
             reported_expiry: None,
             has_new_failure: false,
@@ -96,7 +102,16 @@ impl StatusTracker {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             certificate_expires_at: i64::try_from(expiry.as_secs()).unwrap_or(i64::MAX),
             failures,
+            problems: self.listener_problems(),
         })
+    }
+
+    fn listener_problems(&self) -> Vec<v1::ListenerProblem> {
+        let (listeners, now) = (self.listeners.borrow(), unix_seconds_now().cast_signed());
+        let current = listeners.gateway.problems.iter().filter(|(period, _)| period.contains(&now));
+        let problems =
+            current.map(|(_, it)| v1::ListenerProblem { detail: truncate(&it.detail), ..*it });
+        problems.take(MAX_REPORTED_FAILURES).collect()
     }
 
     /// Waits for a certificate renewal, a new connection failure or the end of the report period.

@@ -105,7 +105,10 @@ impl<'a> ReportSender<'a> {
         let series = self.state.traffic.take_series(includes_open, std::time::Instant::now());
         let has_calls = series.iter().any(|it| it.calls > 0);
         self.state.delivery.send_modify(|delivery| delivery.has_calls_in_flight = has_calls);
-        let status = if is_new_stream || is_status_due { self.status.take(reporter) } else { None };
+        // A reader needs the current problems of listeners, also from a new leader.
+        let is_read = round != 0 && self.state.snapshot.borrow().gateway.is_some();
+        let has_status = is_new_stream || is_status_due || is_read;
+        let status = if has_status { self.status.take(reporter) } else { None };
         self.sequence += 1;
         let report =
             TrafficReport { sequence: self.sequence, round, series, status, lookups: Vec::new() };

@@ -131,6 +131,17 @@ fn canceled_request_is_a_reset_and_not_a_failure() {
 }
 
 #[test]
+fn request_without_a_response_is_abandoned() {
+    let mut record =
+        RequestRecord::begin(&request_source(Side::Outbound, "hung"), &mut request_head());
+    assert_eq!(record.failure_reason(Class::Reset), Some(FailureReason::Abandoned));
+    record.set_response(StatusCode::BAD_REQUEST, &one_header("x-lictor-reason", "reset"));
+    assert_eq!(record.failure_reason(Class::Reset), Some(FailureReason::Abandoned));
+    record.set_response(StatusCode::BAD_REQUEST, &HeaderMap::new());
+    assert_eq!(record.failure_reason(Class::Reset), None);
+}
+
+#[test]
 fn only_known_reasons_of_another_sidecar_become_the_result() {
     for (service, side, reason, result) in [
         ("reported", Side::Outbound, "denied", "denied"),

@@ -49,7 +49,12 @@ async fn submit_web_report(agent: &TestAgent) {
         node: "host".to_owned(),
         proxy_id: "proxy".to_owned(),
         service: "web".to_owned(),
-        status: Some(SidecarStatus { version, certificate_expires_at: 86_400, failures }),
+        status: Some(SidecarStatus {
+            version,
+            certificate_expires_at: 86_400,
+            failures,
+            ..<_>::default()
+        }),
     };
     agent.running.agent().server().unwrap().submit_sidecar_report(report).await.unwrap();
 }
@@ -150,7 +155,12 @@ async fn submit_failures(agent: &TestAgent, version: &str, failures: Vec<Connect
         node: "host".to_owned(),
         proxy_id: "proxy".to_owned(),
         service: "web".to_owned(),
-        status: Some(SidecarStatus { version, certificate_expires_at: 0, failures }),
+        status: Some(SidecarStatus {
+            version,
+            certificate_expires_at: 0,
+            failures,
+            ..<_>::default()
+        }),
     };
     agent.running.agent().server().unwrap().submit_sidecar_report(report).await.unwrap();
 }

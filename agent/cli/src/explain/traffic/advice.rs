@@ -1,10 +1,13 @@
 //! Adds a sidecar's error message and a next step to failed calls.
 
-use lictor_api::types::{
-    catalog::ServiceKind,
-    explain::{ExplainedTarget, GatewayHop},
-    gateway::parse_service_host,
-    traffic::{FailureCount, TrafficRow},
+use lictor_api::{
+    traffic::ABANDONED_REASON,
+    types::{
+        catalog::ServiceKind,
+        explain::{ExplainedTarget, GatewayHop},
+        gateway::parse_service_host,
+        traffic::{FailureCount, TrafficRow},
+    },
 };
 
 use crate::{
@@ -226,6 +229,11 @@ fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, error: &str) 
             "check that the application of {target} runs and speaks HTTP/2, which the protocol \
              {protocol} requires; for HTTP/1.1, set Protocol = \"http\" in its service-defaults"
         ),
+        ABANDONED_REASON => {
+            format!(
+                "check that {target} responds in time, and that no firewall drops its mesh port"
+            )
+        }
         "dial_failed" => format!("start the application of {target}, or correct its port"),
         "upstream_reset" => {
             format!("check the application log of {target}, and its Protocol in service-defaults")

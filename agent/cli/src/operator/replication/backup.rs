@@ -72,6 +72,12 @@ pub(super) fn save(path: &Path, entries: Vec<ConfigEntry>) -> anyhow::Result<()>
     Ok(())
 }
 
+/// Returns whether `text` has the form that [`save`] writes. Only stored entries have an index.
+pub(super) fn is_backup(text: &str) -> bool {
+    let entries = serde_json::from_str::<Vec<serde_json::Value>>(text);
+    entries.is_ok_and(|entries| entries.iter().all(|it| it["ModifyIndex"].as_u64() > Some(0)))
+}
+
 fn write_new_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = open_private_file(OpenOptions::new().write(true).create_new(true), path)?;
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());

@@ -1,4 +1,4 @@
-//! The confirmation prompt of `follow` and `follow-ca`.
+//! The confirmation prompt of `follow`, `follow-ca` and `detach -restore`.
 
 use std::io::{IsTerminal, stdin};
 

@@ -1,6 +1,6 @@
 //! `lictor operator replication detach`.
 
-use std::process::ExitCode;
+use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
@@ -11,10 +11,13 @@ use lictor_api::{
     },
 };
 
-use super::{explain_missing_endpoint, restore};
+use super::{backup, confirm::confirm, explain_missing_endpoint, restore};
 use crate::{
-    Subcommand, api_flags::ApiFlags, config::read_config_entries,
-    diagnosis::replication::fetch_report, output,
+    Subcommand,
+    api_flags::ApiFlags,
+    config::{decode_config_entries, entry_file},
+    diagnosis::replication::fetch_report,
+    output,
 };
 
 #[derive(Debug, clap::Args)]
@@ -22,6 +25,15 @@ pub struct DetachCommand {
     /// Then replace all config entries with those of this file, or of stdin for -
     #[arg(long, value_name = "FILE")]
     restore: Option<String>,
+    /// New file for the replaced entries [default: config-entries-DC-TIMESTAMP.json]
+    #[arg(long, requires = "restore")]
+    backup: Option<PathBuf>,
+    /// List the changes of -restore, and change nothing
+    #[arg(long, requires = "restore")]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, requires = "restore")]
+    yes: bool,
     #[command(flatten)]
     api: ApiFlags,
 }
@@ -39,6 +51,7 @@ this command, it configures its sidecars without them.
 With -restore, the command then makes the config entries equal to the file that lictor operator
 replication follow saved. It writes the saved entries and deletes all others. The token must be able
 to read and write all entries. If the restore stops early, run the command again to continue.
+It first lists the changes and saves the current entries. Any other file needs a confirmation.
 
 To promote the datacenter to the primary, see docs/operations/replication.md.
 
@@ -50,7 +63,7 @@ Examples:
         if let Some(file) = &self.restore {
             // A stale list could omit an entry that must be deleted.
             let client = Client::new(Config { stale: false, ..self.api.config()? })?;
-            Box::pin(detach_and_restore(&client, file)).await?;
+            Box::pin(detach_and_restore(&client, file, &self)).await?;
             return Ok(ExitCode::SUCCESS);
         }
         let client = self.api.client()?;
@@ -86,8 +99,13 @@ async fn detach(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn detach_and_restore(client: &Client, file: &str) -> anyhow::Result<()> {
-    let saved = read_config_entries(file).context("Nothing was changed")?;
+async fn detach_and_restore(
+    client: &Client,
+    file: &str,
+    flags: &DetachCommand,
+) -> anyhow::Result<()> {
+    let text = entry_file::load(file).context("Nothing was changed")?;
+    let saved = decode_config_entries(&text).context("Nothing was changed")?;
     let report: ReplicationReport = client
         .get_json(REPORT_PATH, &[])
         .await
@@ -100,8 +118,35 @@ async fn detach_and_restore(client: &Client, file: &str) -> anyhow::Result<()> {
          entries of its secondaries too. Run the command in a secondary, or select one with \
          -datacenter."
     );
-    // This only checks the token. Replication can change the entries until the detach.
-    restore::list_entries(client).await.context("Nothing was changed")?;
+    // The restore lists the entries again, because replication can change them until the detach.
+    let stored = restore::list_entries(client).await.context("Nothing was changed")?;
+    let has_changes = restore::preview(&stored, &saved);
+    if flags.dry_run {
+        output::print_line("This was a dry run. Nothing was changed.");
+        return Ok(());
+    }
+    if has_changes {
+        let is_backup = backup::is_backup(&text);
+        if !flags.yes && !is_backup {
+            output::print_escaped_line(format!("{file} is not a backup from '{FOLLOW_COMMAND}'."));
+            confirm()?;
+        }
+        let path = flags.backup.clone().unwrap_or_else(|| backup::default_path(name));
+        match backup::save(&path, stored) {
+            Ok(()) => output::print_escaped_line(format!(
+                "Saved the current entries to {}.",
+                path.display()
+            )),
+            // COMPAT: a script may restore a backup in a read-only directory.
+            Err(error) if is_backup && flags.backup.is_none() => {
+                output::print_error_line(format!(
+                    "Warning: the current entries are not saved: {}",
+                    error.root_cause()
+                ));
+            }
+            Err(error) => return Err(error),
+        }
+    }
     detach(client).await?;
     output::print_escaped_line(format!("{name} is now independent."));
     restore::restore(client, saved)

@@ -59,6 +59,15 @@ fn clear_status(entry: &mut ConfigEntry) {
     }
 }
 
+/// Prints the changes that turn `stored` into `saved`. Returns whether there are any.
+pub(super) fn preview(stored: &[ConfigEntry], saved: &[ConfigEntry]) -> bool {
+    let steps = steps::plan(stored.to_vec(), saved.to_vec());
+    for step in steps.iter().filter(|step| !step.is_interim) {
+        output::print_escaped_line(format!("Planned: {}", step.describe()));
+    }
+    !steps.is_empty()
+}
+
 /// Writes and deletes entries until they equal `saved`. The datacenter must be independent.
 pub(super) async fn restore(client: &Client, saved: Vec<ConfigEntry>) -> anyhow::Result<()> {
     let steps = steps::plan(list_entries(client).await?, saved);

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use lictor_membership::Pool;
-use lictor_node::{Agent, certificates, security_warnings::security_warnings};
+use lictor_node::{Agent, security_warnings::security_warnings};
 use serde_json::{Value, json};
 
 use crate::endpoints::HttpError;
@@ -14,7 +14,7 @@ use crate::endpoints::HttpError;
 ///
 /// - `OpenDoors`: security warnings about the configuration.
 /// - `Disk`: free and total space of the data directory's file system.
-/// - `Certificates`: expiration of the configured certificate files.
+/// - `Certificates`: expiration of the loaded certificate files.
 /// - `Authority`: the error that prevents this server from signing sidecar certificates.
 /// - `Vault`: the error from this server's last contact with Vault, if Vault is the CA provider.
 /// - `Joining`: the join error of each gossip pool in which the agent is alone.
@@ -33,10 +33,9 @@ pub(super) async fn collect_diagnostics(agent: &Agent) -> Result<Value, HttpErro
         .map(|door| json!({ "Name": door.name, "Open": door.open, "Close": door.close }))
         .collect();
     // Disk access may block.
-    let files = tokio::task::spawn_blocking(move || {
-        (config.data_dir.as_deref().and_then(disk), certificates::expiry_times(&config))
-    });
-    let (disk, certificates) = files.await.map_err(|_| HttpError::Panicked)?;
+    let disk = tokio::task::spawn_blocking(move || config.data_dir.as_deref().and_then(disk));
+    let (disk, certificates) =
+        (disk.await.map_err(|_| HttpError::Panicked)?, agent.tls.expiry_times());
     let joining = agent.pools.all().filter_map(|pool| {
         let problem = pool.join_problem()?;
         Some((pool.profile().name(), problem))

@@ -151,7 +151,7 @@ fn may_read_all_pairs(caller: &Caller) -> bool {
 }
 
 /// Asks the sidecars for their latest calls, and returns a state that has them. The observation
-/// has only the coverage and the other datacenters.
+/// has only the coverage and the datacenters.
 async fn collect_latest_calls(cx: &Context) -> Result<(Arc<State>, Observation), HttpError> {
     let level = cx.current().await?.cluster.feature_level;
     if level < OBSERVED_CALLS_LEVEL {
@@ -159,9 +159,13 @@ async fn collect_latest_calls(cx: &Context) -> Result<(Arc<State>, Observation),
     }
     let coverage = current_coverage(cx).await?;
     let mut other_datacenters = cx.agent.forwarder.servers().datacenters();
-    other_datacenters.retain(|name| name != cx.agent.forwarder.datacenter());
-    let scope = Observation { coverage, other_datacenters, ..Observation::default() };
-    Ok((cx.current().await?, scope))
+    other_datacenters.extend(cx.agent.pools.lost_datacenters());
+    other_datacenters.sort();
+    other_datacenters.dedup();
+    let (state, own) = (cx.current().await?, cx.agent.forwarder.datacenter());
+    other_datacenters.retain(|name| name != own);
+    let policy_datacenter = state.replication.followed_datacenter().unwrap_or(own).to_owned();
+    Ok((state, Observation { coverage, other_datacenters, policy_datacenter, ..<_>::default() }))
 }
 
 fn readable_pairs<'a>(

@@ -288,7 +288,12 @@ fn open_connections_and_reporting_proxies_belong_to_one_round() {
     let state = |round| window.rows(round, 10).pop().map(|row| (row.open_connections, row.status));
     assert_eq!(state(8), Some((3, TrafficStatus::Ok)));
     assert_eq!(state(9), Some((0, TrafficStatus::Idle)));
-    let expected = ReportingProxy { node: "host".to_owned(), proxy_id: "web-1".to_owned() };
+    let expected = ReportingProxy {
+        node: "host".to_owned(),
+        proxy_id: "web-1".to_owned(),
+        is_envoy: false,
+        service: "web".to_owned(),
+    };
     assert_eq!(window.proxies_heard_since(10), [expected]);
 }
 

@@ -1,0 +1,41 @@
+//! The step of `lictor explain` that reports the problems of the proxies on a call's path.
+
+use lictor_api::types::proxy_problem::{ProxyProblem, ProxyProblemCode};
+
+use super::{facts::ExplainFacts, routing::all_splits};
+use crate::diagnosis::{Finding, Verdict, proxies, traffic::visible};
+
+pub(super) fn proxy_findings(facts: &ExplainFacts) -> Vec<Finding> {
+    let routes = || facts.gateway().into_iter().flat_map(|gateway| &gateway.routes);
+    // Without visible routes, any listener may lead to the destination.
+    let is_used = |port| routes().next().is_none() || routes().any(|it| it.listener.port == port);
+    proxies::findings(problems(facts).filter(|problem| {
+        facts.is_source(&problem.service) && problem.port.is_none_or(is_used)
+            || receives_calls(facts, &problem.service)
+    }))
+}
+
+/// The receiving proxy enforces a deny, so the deny is certain only if that proxy has it.
+pub(super) fn doubt_denials(facts: &ExplainFacts, findings: &mut [Finding]) {
+    let mut stale = problems(facts).filter(|it| it.code == ProxyProblemCode::Disconnected);
+    if stale.any(|problem| receives_calls(facts, &problem.service)) {
+        for finding in findings.iter_mut().filter(|it| it.subject == "intention") {
+            finding.verdict = finding.verdict.min(Verdict::Unknown);
+        }
+    }
+}
+
+fn problems(facts: &ExplainFacts) -> impl Iterator<Item = &ProxyProblem> {
+    visible(&facts.traffic).into_iter().flat_map(|summary| &summary.problems)
+}
+
+/// Returns whether `service` is a target or a gateway of the calls in this datacenter.
+fn receives_calls(facts: &ExplainFacts, service: &str) -> bool {
+    let Some(explanation) = facts.explanation() else { return facts.is_destination(service) };
+    let is_it =
+        |name: &str, datacenter: &str| datacenter.is_empty() && name.eq_ignore_ascii_case(service);
+    all_splits(explanation).flat_map(|split| &split.targets).any(|target| {
+        is_it(&target.service, &target.datacenter)
+            || target.gateways.iter().any(|hop| is_it(&hop.name, &hop.datacenter))
+    })
+}
