@@ -75,7 +75,9 @@ fn deny_outlasts_a_restore_of_the_primary(cluster: &Cluster, primary: &Primary<'
     primary.run("lictor snapshot restore older.snap").unwrap_or_else(|error| panic!("{error}"));
     let check =
         || Ok(cluster.lictor(&["intention", "check", "web", "api"]).unwrap_or_else(|it| it));
-    wait_for_text("Allowed", check);
+    wait_for_text("the servers wait for the operator", check);
+    let kept = primary.run("lictor intention check web api").unwrap_or_else(|output| output);
+    assert!(kept.contains("Denied"), "the primary has lost the secondary's deny: {kept}");
     cluster.kubectl(&[&scale[..], &["1"]].concat());
     wait_for_text("Denied", || {
         primary.call_secondary().expect_err("the pod keeps its deny");
