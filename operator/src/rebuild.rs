@@ -21,6 +21,7 @@ pub enum Stage {
     ClusterIps,
     Gateways,
     Routes,
+    SecurityRecords,
     #[default]
     Done,
 }
@@ -51,7 +52,8 @@ impl Stage {
             Self::PodPorts => Self::ClusterIps,
             Self::ClusterIps => Self::Gateways,
             Self::Gateways => Self::Routes,
-            Self::Routes | Self::Done => Self::Done,
+            Self::Routes => Self::SecurityRecords,
+            Self::SecurityRecords | Self::Done => Self::Done,
         }
     }
 }
@@ -69,6 +71,7 @@ impl Progress {
             Stage::ConfigEntries => "custom resources",
             Stage::ClusterIps | Stage::Routes => "Services",
             Stage::Gateways => "Gateways",
+            Stage::SecurityRecords => "deleted pods and other datacenters",
             Stage::Done => return None,
         };
         Some(match &status.obstacle {
@@ -114,6 +117,10 @@ impl Pass {
                 }
             });
         }
+    }
+
+    pub fn block(&self, obstacle: String) {
+        self.progress.0.send_modify(|status| status.obstacle = Some(obstacle));
     }
 
     /// Waits until a new stage needs another pass.

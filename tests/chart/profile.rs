@@ -74,3 +74,15 @@ fn ca_is_backed_up_with_the_profile_or_on_request() {
         assert_eq!(effects.map(|it| render.contains(it)), [expected; 3], "{settings:?}");
     }
 }
+
+#[test]
+#[ignore = "needs helm"]
+fn secondary_has_no_ca_backup() {
+    let federation = r#"global.federation={"enabled": true, "primaryDatacenter": "dc1",
+        "secretName": "keys", "joinAddresses": ["10.0.0.1"]}"#;
+    for (setting, is_noted) in [(STRICT, false), ("server.caBackup=true", true)] {
+        let render = render_chart(&helm(), &[r#"global.datacenter="dc2""#, federation, setting]);
+        assert!(!render.contains("-ca-backup"), "{setting}");
+        assert_eq!(render.contains("server.caBackup is ignored"), is_noted);
+    }
+}

@@ -116,6 +116,7 @@ fn operator_has_exactly_required_permissions() {
         lines.extend([
             format!("configmaps {fullname}-injection-history: get patch"),
             "configmaps lictor-checkpoint: get patch".to_owned(),
+            "configmaps lictor-security-records: get patch".to_owned(),
             format!("leases {fullname}-operator: get update"),
             format!("secrets {fullname}-operator-webhook-ca: create get list patch update watch"),
             format!("secrets {fullname}-server-keys: create get patch"),

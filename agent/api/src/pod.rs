@@ -22,6 +22,11 @@ impl PodId {
         u64::from_str_radix(&digits, 16).ok().map(Self)
     }
 
+    /// Returns the start of the pod's UID, which is enough for [`Self::of_uid`].
+    pub fn uid_prefix(self) -> String {
+        format!("{:08x}-{:04x}-{:04x}", self.0 >> 32, (self.0 >> 16) & 0xffff, self.0 & 0xffff)
+    }
+
     /// Builds a certificate serial number for this pod.
     pub fn serial(self, random: Random) -> [u8; SERIAL_BYTES] {
         let mut serial = [1; SERIAL_BYTES];
@@ -49,6 +54,7 @@ mod tests {
     fn pod_id_round_trips_through_serial_number() {
         let pod = PodId::of_uid("0d1b2ad7-8e6e-4a3c-9a59-0f0c0f3b2a11").unwrap();
         assert_eq!(pod, PodId(0x0d1b_2ad7_8e6e_4a3c));
+        assert_eq!(PodId::of_uid(&pod.uid_prefix()), Some(pod));
         let serial = pod.serial([0xff; 11]);
         assert_eq!(PodId::of_serial(&serial), Some(pod));
         assert_eq!(PodId::of_serial(&serial[..16]), None, "serial of a non-Kubernetes service");

@@ -157,6 +157,10 @@ impl Kubernetes {
         self.settings.servers_run_in_cluster()
     }
 
+    pub fn requires_checkpoint(&self) -> bool {
+        self.settings.requires_checkpoint
+    }
+
     /// Returns the name of the ConfigMap that distributes the mesh's root certificates.
     pub fn roots_config_map(&self) -> &str {
         &self.settings.roots_config_map

@@ -346,6 +346,8 @@ pub struct Kubernetes {
     pub identifies_callers: bool,
     /// `key: kubernetes.ca_backup_secret`
     pub ca_backup_secret: Option<String>,
+    /// `key: kubernetes.require_checkpoint`
+    pub requires_checkpoint: bool,
     /// `namespace/name` of the operator's ServiceAccount. `key: kubernetes.operator_service_account`
     pub operator_service_account: String,
     /// API server settings for servers outside the cluster. `None` uses the in-cluster settings.

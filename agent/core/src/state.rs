@@ -53,6 +53,8 @@ pub use watch::{Topic, WatchSet};
 
 use std::sync::Arc;
 
+use lictor_api::types::security_records::EntriesVersion;
+
 use imbl::{OrdMap, ordmap::DiffItem};
 use lictor_api::types::{
     config_entry::SERVICE_INTENTIONS, operator::AutopilotConfiguration, replication::DatacenterRole,
@@ -121,6 +123,23 @@ impl State {
     /// Returns the index of the last change to any config entry. It never decreases.
     pub fn entries_index(&self) -> u64 {
         self.config_entries.last_index().max(self.index_floor).max(1)
+    }
+
+    pub fn entries_version(&self) -> EntriesVersion {
+        self.entries_version_at(self.entries_index())
+    }
+
+    pub(crate) fn entries_version_at(&self, index: u64) -> EntriesVersion {
+        let epoch = self.cluster.epoch_of(index).unwrap_or(0);
+        EntriesVersion { cluster_id: self.cluster.id.to_string(), index, epoch }
+    }
+
+    /// Returns whether `version` is part of this state's history. An unknown epoch counts as equal.
+    pub fn has_entries_version(&self, version: &EntriesVersion) -> bool {
+        let epoch = self.cluster.epoch_of(version.index);
+        *self.cluster.id == *version.cluster_id
+            && version.index <= self.entries_index()
+            && (version.epoch == 0 || epoch.is_none_or(|epoch| epoch == version.epoch))
     }
 
     /// Returns a number that changes with the config entries and with their origin.

@@ -53,8 +53,7 @@ impl Agent {
         checked.map_err(|_| IncompleteState::Unchecked)
     }
 
-    /// Waits briefly for a state that a workload outside Kubernetes may follow. Such a workload must
-    /// not depend on the Kubernetes API server.
+    /// Waits briefly for a state that a workload outside Kubernetes may follow.
     pub async fn wait_for_complete_state(&self) -> Result<(), IncompleteState> {
         self.wait_for_startup_check(StartupCheck::Postponed).await?;
         _ = Box::pin(timeout(MAX_WAIT, self.wait_until_rebuilt())).await;

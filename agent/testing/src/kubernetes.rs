@@ -41,6 +41,7 @@ pub fn in_kubernetes(config: &mut RuntimeConfig) {
         roots_config_map: "roots".to_owned(),
         identifies_callers: false,
         ca_backup_secret: None,
+        requires_checkpoint: false,
         operator_service_account: "lictor/operator".to_owned(),
         api_server: None,
         acl: lictor_config::runtime::KubernetesAcl::default(),

@@ -114,6 +114,9 @@ and a token. */}}
     "host" $external.k8sAuthMethodHost
     "ca_cert" "%[1]q"
     "service_account_jwt" "%[2]q") }}
+{{- if eq (toString .Values.global.profile) "strict" }}
+{{- $_ := set $config.kubernetes "require_checkpoint" true }}
+{{- end }}
 {{- with include "lictor.caBackupSecret" . }}
 {{- $_ := set $config.kubernetes "ca_backup_secret" . }}
 {{- end }}
@@ -150,5 +153,5 @@ and a token. */}}
 
 {{/* The name of the Secret with the copy of the mesh CA, or nothing. */}}
 {{- define "lictor.caBackupSecret" -}}
-{{- if .Values.server.caBackup }}{{ include "lictor.fullname" . }}-ca-backup{{ end }}
+{{- if and .Values.server.caBackup (not (include "lictor.isSecondary" .)) }}{{ include "lictor.fullname" . }}-ca-backup{{ end }}
 {{- end }}

@@ -92,6 +92,7 @@ rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $fullname }}-injection-history], verbs: [get, patch]}
   # Record the owners of service names for a rebuild.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-checkpoint], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-security-records], verbs: [get, patch]}
   # Leader election. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}], verbs: [get, update]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}

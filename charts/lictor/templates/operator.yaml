@@ -115,3 +115,11 @@ metadata:
   name: lictor-checkpoint
   namespace: {{ .Release.Namespace }}
   labels: {{- include "lictor.labels" (list . "operator") | nindent 4 }}
+---
+# The operator records the pods that have certificates here, so that a rebuild keeps deleted pods revoked.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: lictor-security-records
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "lictor.labels" (list . "operator") | nindent 4 }}

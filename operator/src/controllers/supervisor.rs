@@ -7,8 +7,9 @@
 //! INVARIANT: the checkpoint describes only complete states.
 
 mod checkpoint;
+mod security_records;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
 
 use lictor_api::{
     error::chain,
@@ -25,7 +26,6 @@ use super::{catalog_sync, config_entries, pods};
 use crate::{
     context::Context,
     plan,
-    rebuild::Stage,
     servers::{Servers as _, ServersError, http::HttpServers},
 };
 
@@ -74,17 +74,22 @@ impl Monitor<'_> {
             sleep(POLL_INTERVAL).await;
         };
         self.context.fence.open(position.clone());
-        let log_end = async {
-            let (started, rebuild) = (Instant::now(), &self.context.rebuild);
-            if !rebuild.is_done() {
-                rebuild.wait_for(Stage::Done).await;
+        let finish = async {
+            let started = Instant::now();
+            if !self.context.rebuild.is_done() {
+                security_records::restore(self.context).await;
                 tracing::info!(duration = ?started.elapsed(), "the servers' state is complete");
             }
-            std::future::pending().await
+            let report = |error: Option<String>| {
+                self.checkpoint.send_if_modified(|it| {
+                    mem::replace(&mut it.state.records_error, error) != it.state.records_error
+                });
+            };
+            security_records::keep_saved(self.context, report).await;
         };
         tokio::select! {
             () = self.follow(position) => {}
-            () = log_end => {}
+            () = Box::pin(finish) => {}
         }
     }
 
@@ -102,9 +107,8 @@ impl Monitor<'_> {
         }
         // The writes of an interrupted rebuild can hide a rollback.
         let has_lost_state = is_replaced
-            || saved.state.position.is_some()
-                && state.is_some_and(|it| *it != RebuildState::Unconfirmed)
-            || state.is_some_and(RebuildState::holds_all_proxies);
+            || saved.state.position.is_some() && state.is_some()
+            || state.is_some_and(|it| it.holds_all_proxies() || *it == RebuildState::Unconfirmed);
         rebuild.start(has_lost_state);
         let progress = rebuild.describe().unwrap_or_default();
         let marker = plan::rebuild_marker(&config.cluster, progress, has_lost_state);
@@ -162,6 +166,7 @@ impl Monitor<'_> {
         let state = LastCompleteState {
             position: Some(position),
             clusters: clusters.into_keys().collect(),
+            records_error: self.checkpoint.borrow().state.records_error.clone(),
         };
         self.checkpoint.send_if_modified(|it| it.update(state, claims, &pod_names));
         Ok(())

@@ -26,11 +26,13 @@ use lictor_api::{
     types::{
         catalog::{Node, NodeServiceList},
         claim::{Claim, ClaimChanges},
+        config_entry::ConfigEntry,
         gateway::{GATEWAYS_PATH, GatewayReport},
         gateway_api::{GATEWAY_RECORDS_PATH, RecordChanges, RecordDigest},
         health::HealthCheck,
         kubernetes::{RouteChanges, ServiceRoute},
         rebuild::{NameOwners, POSITION_PARAMETER, REBUILD_PATH, RebuildStatus},
+        security_records::{SECURITY_RECORDS_PATH, SecurityRecords},
         txn::{TxnError, TxnOp},
     },
 };
@@ -127,8 +129,31 @@ impl HttpServers {
         }
     }
 
+    /// Returns `None` for older servers.
+    pub async fn security_records(
+        &self,
+        query: &[(&str, &str)],
+    ) -> Result<Option<SecurityRecords>, ServersError> {
+        match self.get(SECURITY_RECORDS_PATH, query).await {
+            Err(error) if error.is_unsupported() => Ok(None),
+            other => other,
+        }
+    }
+
     pub async fn restore_claims(&self, owners: &NameOwners) -> Result<(), ServersError> {
         self.put(REBUILD_PATH, owners).await
+    }
+
+    /// Writes an entry of any owner.
+    pub async fn overwrite_entry(&self, entry: &ConfigEntry) -> Result<(), ServersError> {
+        self.put(CONFIG_PATH, entry).await
+    }
+
+    /// Deletes an entry of any owner.
+    pub async fn remove_entry(&self, entry: &ConfigEntry) -> Result<(), ServersError> {
+        let path = format!("{CONFIG_PATH}/{}/{}", entry.kind(), escape(entry.name()));
+        let response = self.send(Method::DELETE, &path, &[], Bytes::new()).await?;
+        require_success(response, format!("DELETE {path}")).map(drop)
     }
 
     /// Returns the per-server clients, rebuilding them if the root CA certificates have changed.

@@ -548,6 +548,23 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: lictor-0.1.0
 ---
+# Source: lictor/templates/operator.yaml
+# The operator records the pods that have certificates here, so that a rebuild keeps deleted pods revoked.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: lictor-security-records
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: operator
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+---
 # Source: lictor/templates/roots.yaml
 # The servers write the mesh root certificates to the key roots.pem. The operator copies them to the namespaces that
 # allow injection. The chart creates this ConfigMap so that an uninstall removes it.
@@ -931,6 +948,7 @@ rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: [mesh-injection-history], verbs: [get, patch]}
   # Record the owners of service names for a rebuild.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-checkpoint], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-security-records], verbs: [get, patch]}
   # Leader election. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [mesh-operator], verbs: [get, update]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}

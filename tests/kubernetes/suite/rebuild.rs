@@ -1,6 +1,10 @@
 //! Replaces the servers' state under the pods of [`crate::adoption`]. The default policy is allow, so
 //! any incomplete configuration would admit the denied caller `batch`.
 
+use lictor_api::{
+    contract::{META_K8S_CLUSTER, META_SOURCE_DATACENTER},
+    types::security_records::SecurityRecords,
+};
 use serde_json::json;
 
 use crate::{
@@ -51,6 +55,9 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     cluster.kubectl(&["label", "namespace", NAMESPACE, "lictor.dev/qualified-names=false"]);
     let (names, denied) = (owners(cluster), Load::start(cluster, BATCH, "http://api"));
     let allowed = Load::start(cluster, "visitor", ENTRY_URL);
+    write_remote_intention(cluster);
+    let pods = saved_records(cluster, 2).pods;
+    assert!(pods.values().any(|it| it.0.len() > 1), "the adoption has replaced pods: {pods:?}");
     stop_operator(cluster);
     let servers = ["-n", SYSTEM, "scale", "statefulset/lictor-server", "--replicas"];
     cluster.kubectl(&[&servers[..], &["0"]].concat());
@@ -63,12 +70,51 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     });
     cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR, "--replicas=1"]);
     wait_for_rebuild(cluster, &names);
+    let remote =
+        |verb| lictor(cluster, &["config", verb, "-kind=service-intentions", "-name=remote"]);
+    assert!(remote("read").contains("deny"));
+    // The deletion tells the new servers' records from the old ones.
+    remote("delete");
+    assert_eq!(saved_records(cluster, 1).pods, pods, "deleted pods stay revoked");
     wait_for_text("All registered proxies report (4)", || {
         cluster.lictor(&["intention", "plan", "-default-deny"])
     });
     denied.finish(false);
     set_intention(cluster, "allow");
     allowed.finish(true);
+}
+
+/// Plays the operator of a secondary datacenter.
+fn write_remote_intention(cluster: &Cluster) {
+    let meta = json!({META_SOURCE_DATACENTER: "dc2", META_K8S_CLUSTER: "west"});
+    let sources =
+        json!([{"Name": "far", "Permissions": [{"Action": "deny", "HTTP": {"PathPrefix": "/"}}]}]);
+    for entry in [
+        json!({"Kind": "service-defaults", "Name": "remote", "Meta": meta, "Protocol": "http"}),
+        json!({"Kind": "service-intentions", "Name": "remote", "Meta": meta, "Sources": sources}),
+    ] {
+        let write = "-n lictor exec -i lictor-server-0 -- /lictor config write -";
+        cluster
+            .run("kubectl", &Vec::from_iter(write.split(' ')), &entry.to_string())
+            .expect("the entry is valid");
+    }
+}
+
+/// Waits until the records have this number of remote entries.
+fn saved_records(cluster: &Cluster, remote_entries: usize) -> SecurityRecords {
+    eventually("the security records are saved", 20, || {
+        let data = "jsonpath={.data.records\\.json}";
+        let text = cluster.try_kubectl(&[
+            "-n",
+            SYSTEM,
+            "get",
+            "configmap/lictor-security-records",
+            "-o",
+            data,
+        ])?;
+        let records = serde_json::from_str::<SecurityRecords>(&text).ok();
+        records.filter(|it| it.remote_entries.len() == remote_entries).ok_or(text)
+    })
 }
 
 fn stop_operator(cluster: &Cluster) {

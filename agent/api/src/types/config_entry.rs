@@ -300,6 +300,12 @@ impl ConfigEntry {
         }
     }
 
+    /// Returns the datacenter and the cluster of the Kubernetes operator that manages this entry.
+    pub fn operator(&self) -> Option<(&str, &str)> {
+        use crate::contract::{META_K8S_CLUSTER, META_SOURCE_DATACENTER};
+        self.meta(META_SOURCE_DATACENTER).zip(self.meta(META_K8S_CLUSTER))
+    }
+
     /// Converts a stored entry to a response. Only intentions are stored in another form.
     pub fn to_written_form(&self) -> Self {
         match self {

@@ -67,6 +67,9 @@ pub struct LastCompleteState {
     pub position: Option<StatePosition>,
     /// The Kubernetes clusters that shared the servers.
     pub clusters: BTreeSet<String>,
+    /// The reason why the [security records](super::security_records) are not saved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub records_error: Option<String>,
 }
 
 /// A reason why a rebuild could be incomplete.
@@ -76,7 +79,14 @@ pub enum RebuildRisk {
     UnreadableCheckpoint {
         error: String,
     },
+    /// Keeps a starting server from configuring any proxy.
+    AwaitedCheckpoint {
+        error: String,
+    },
     OutdatedCheckpoint,
+    UnsavedRecords {
+        error: String,
+    },
     FailedCaBackup {
         error: String,
     },
@@ -103,8 +113,7 @@ pub enum RebuildState {
     Installing {
         progress: String,
     },
-    /// The servers did not know the cluster before a restore, or have started without a checkpoint.
-    /// The cluster may no longer exist.
+    /// The servers did not know the cluster before a restore. The cluster may no longer exist.
     Unconfirmed,
 }
 

@@ -22,10 +22,10 @@ impl Kubernetes {
 
     /// Writes a ConfigMap in the servers' namespace. The server-side apply is forced because lictor
     /// owns the ConfigMap.
-    pub async fn apply_config_map(
+    pub async fn apply_config_map<const N: usize>(
         &self,
         name: &str,
-        data: [(&'static str, &str); 2],
+        data: [(&'static str, &str); N],
     ) -> Result<(), KubernetesError> {
         let map = json!({
             "apiVersion": "v1",
@@ -42,10 +42,10 @@ impl Kubernetes {
     /// missing or lacks one of the entries in `data`. Returns false if the watch ends first.
     ///
     /// The watch has no timeout, so the caller must set one.
-    pub async fn watch_config_map_for_drift(
+    pub async fn watch_config_map_for_drift<const N: usize>(
         &self,
         name: &str,
-        data: [(&'static str, &str); 2],
+        data: [(&'static str, &str); N],
     ) -> Result<bool, KubernetesError> {
         let (api, selector) = (self.config_map_api(), format!("metadata.name={name}"));
         let parameters = ListParams::default().fields(&selector);

@@ -65,6 +65,7 @@ pub(crate) fn client_with_scripted_responses(
         roots_config_map: "roots".to_owned(),
         identifies_callers: false,
         ca_backup_secret: None,
+        requires_checkpoint: false,
         operator_service_account: "mesh/operator".to_owned(),
         api_server: None,
         acl: KubernetesAcl::default(),

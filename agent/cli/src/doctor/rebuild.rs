@@ -1,7 +1,8 @@
 //! The check of `lictor doctor` for a running rebuild of the servers' state, and for a future one.
 
-use lictor_api::types::rebuild::{
-    CHECKPOINT_CONFIG_MAP, RebuildRisk, RebuildState, RebuildStatus, heartbeat_node,
+use lictor_api::types::{
+    rebuild::{CHECKPOINT_CONFIG_MAP, RebuildRisk, RebuildState, RebuildStatus, heartbeat_node},
+    security_records::SECURITY_RECORDS_CONFIG_MAP,
 };
 
 use crate::diagnosis::{Finding, Verdict, one_line, reported_line, traffic::Evidence};
@@ -65,6 +66,23 @@ fn risk_finding(risk: &RebuildRisk) -> Finding {
             ),
             "check that the operator runs, and read its log; helm upgrade restores the ConfigMap",
         ),
+        RebuildRisk::AwaitedCheckpoint { error } => {
+            let text = format!(
+                "all proxies wait until the server can read the ConfigMap {CHECKPOINT_CONFIG_MAP}: {}",
+                one_line(error)
+            );
+            let fix = "restore its access to the Kubernetes API server; if its data is current, you \
+                       can instead restart it without kubernetes.require_checkpoint";
+            return Finding::new(Verdict::Broken, SUBJECT, text, fix);
+        }
+        RebuildRisk::UnsavedRecords { error } => (
+            format!(
+                "the operator cannot save the ConfigMap {SECURITY_RECORDS_CONFIG_MAP}, so a rebuild \
+                 could accept the certificates of deleted pods: {}",
+                one_line(error)
+            ),
+            "helm upgrade restores the ConfigMap; if it is too large, see docs/kubernetes/rebuild.md#limits",
+        ),
         RebuildRisk::FailedCaBackup { error } => {
             (one_line(error), "helm upgrade restores the Secret and the servers' permissions")
         }
@@ -114,6 +132,7 @@ mod tests {
         for (risk, expected) in [
             ("unreadable-checkpoint", "lost data: forbidden"),
             ("outdated-checkpoint", "service names"),
+            ("unsaved-records", "deleted pods: forbidden"),
             ("failed-ca-backup", "forbidden"),
             ("newer", "unknown risk"),
         ] {

@@ -62,6 +62,11 @@ pub(super) fn with_secondary_ca_warnings(mut config: RuntimeConfig) -> RuntimeCo
             ));
         }
     }
+    if config.kubernetes.as_ref().is_some_and(|it| it.ca_backup_secret.is_some()) {
+        config.warnings.push(format!(
+            "kubernetes.ca_backup_secret is ignored in the secondary datacenter {own}; remove it"
+        ));
+    }
     config
 }
 
@@ -169,6 +174,7 @@ pub(super) fn kubernetes(
         audience: source.audience.clone().unwrap_or_else(|| TOKEN_AUDIENCE.to_owned()),
         namespace: required("namespace", &source.namespace)?,
         identifies_callers: source.identify_callers.unwrap_or(false),
+        requires_checkpoint: source.require_checkpoint.unwrap_or(false),
         ca_backup_secret: kubernetes_name("ca_backup_secret", &source.ca_backup_secret, 253, "-.")?,
         roots_config_map: source
             .roots_config_map

@@ -218,21 +218,18 @@ fn commit_restore(
     let raft_index = state.raft_index();
     let index = state.index.max(saved.index + 1);
     let replaced = state.clone();
-    let saved_at = (saved.cluster.id == state.cluster.id).then_some(saved.index);
     *state = State {
         index,
         index_offset: index - raft_index,
         index_floor: index,
         staging: None,
         cluster: state.cluster.clone(),
-        ..saved
+        ..saved.clone()
     };
     let change = &mut Change::new(index, touched);
     if state.cluster.feature_level >= REBUILD_LEVEL {
         kubernetes::mark_heartbeats(state, change, &replaced);
-        if let Some(saved_at) = saved_at {
-            kubernetes::keep_remote_intentions(state, change, &replaced, saved_at);
-        }
+        kubernetes::keep_remote_intentions(state, change, &replaced, &saved);
     }
     state.refresh_virtual_addresses(change);
     change.link_inputs.affects_all = true;

@@ -20,12 +20,17 @@ use super::*;
 const BACKUP: &str = "backup";
 
 async fn start_server() -> Running {
+    start_server_with(false).await
+}
+
+async fn start_server_with(requires_checkpoint: bool) -> Running {
     let source = Source { node_name: Some("agent-one".into()), ..Source::default() };
     let mut config = lictor_config::build(source, true, Vec::new()).unwrap();
     config.listen = Listen::default();
     (config.server_port, config.serf_lan_port, config.serf_wan_port) = (0, 0, 0);
     in_kubernetes(&mut config);
     config.kubernetes.as_mut().unwrap().ca_backup_secret = Some(BACKUP.to_owned());
+    config.kubernetes.as_mut().unwrap().requires_checkpoint = requires_checkpoint;
     Running::start_with_kubernetes(|| Ok(client()), config, &[]).await.unwrap()
 }
 
@@ -82,21 +87,39 @@ async fn empty_server_waits_for_every_cluster_of_the_checkpoint() {
 }
 
 #[tokio::test]
-async fn pods_wait_for_their_operator_if_the_checkpoint_is_damaged() {
-    set_object(CHECKPOINT_CONFIG_MAP, failure(StatusCode::INTERNAL_SERVER_ERROR));
-    let server = start_server().await;
-    for (cluster, note) in [("current", &*synced_note(0)), ("older", "")] {
-        let heartbeat = Command::Register(placeholder("dc1", cluster, note));
-        server.agent().server().unwrap().propose(heartbeat).await.unwrap();
+async fn proxies_wait_for_the_operator_if_the_checkpoint_is_unusable() {
+    let damaged = json!({"data": {CHECKPOINT_KEY: "{bad"}});
+    for checkpoint in [damaged, failure(StatusCode::NOT_FOUND), failure(StatusCode::FORBIDDEN)] {
+        set_object(CHECKPOINT_CONFIG_MAP, failure(StatusCode::UNAUTHORIZED));
+        let server = start_server().await;
+        server.agent().wait_for_complete_state().await.unwrap();
+        for (cluster, note) in [("current", &*synced_note(0)), ("older", "")] {
+            let heartbeat = Command::Register(placeholder("dc1", cluster, note));
+            server.agent().server().unwrap().propose(heartbeat).await.unwrap();
+        }
+        set_object(CHECKPOINT_CONFIG_MAP, checkpoint);
+        server.agent().wait_for_startup_check(StartupCheck::Done).await.unwrap();
+        let clusters = lictor_mesh::rebuild::clusters(&server.agent().store.snapshot());
+        assert_eq!(
+            Vec::from_iter(clusters.into_values()),
+            [RebuildState::AwaitingOperator, RebuildState::Synced]
+        );
+        server.shutdown().await;
     }
-    set_object(CHECKPOINT_CONFIG_MAP, json!({"data": {CHECKPOINT_KEY: "{bad"}}));
-    server.agent().wait_for_startup_check(StartupCheck::Done).await.unwrap();
-    let clusters = lictor_mesh::rebuild::clusters(&server.agent().store.snapshot());
-    assert_eq!(
-        Vec::from_iter(clusters.into_values()),
-        [RebuildState::Unconfirmed, RebuildState::Synced]
-    );
-    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn required_checkpoint_holds_proxies_on_vms() {
+    for status in [StatusCode::FORBIDDEN, StatusCode::SERVICE_UNAVAILABLE] {
+        set_object(CHECKPOINT_CONFIG_MAP, failure(status));
+        let server = start_server_with(true).await;
+        let monitor = server.agent().role.as_ref().unwrap().rebuild.clone();
+        wait_until(|| matches!(monitor.risks()[..], [RebuildRisk::AwaitedCheckpoint { .. }])).await;
+        assert!(server.agent().wait_for_complete_state().now_or_never().is_none());
+        set_object(CHECKPOINT_CONFIG_MAP, json!({}));
+        server.agent().wait_for_complete_state().await.unwrap();
+        server.shutdown().await;
+    }
 }
 
 #[tokio::test]
@@ -106,6 +129,11 @@ async fn role_of_an_older_chart_holds_no_pod_and_is_reported() {
     server.agent().wait_for_startup_check(StartupCheck::Done).await.unwrap();
     let risks = server.agent().role.as_ref().unwrap().rebuild.risks();
     assert!(matches!(risks[..], [RebuildRisk::UnreadableCheckpoint { .. }]), "{risks:?}");
+
+    // A permission that arrives late still reveals a loss.
+    let saved = json!({"Position": {"ClusterID": "lost"}, "Clusters": ["east"]});
+    set_object(CHECKPOINT_CONFIG_MAP, json!({"data": {CHECKPOINT_KEY: saved.to_string()}}));
+    wait_until(|| server.agent().require_rebuilt(&server.agent().store.snapshot()).is_err()).await;
     server.shutdown().await;
 }
 
@@ -121,6 +149,10 @@ async fn empty_server_recovers_the_ca_only_from_a_current_backup() {
 
     for (backup, is_recovered) in [(object(BACKUP), true), (outdated, false)] {
         set_object(BACKUP, backup);
+        // An upgrade of the chart writes `externalServers.caCert` again.
+        let mut roots = object("roots");
+        roots["data"][ROOTS_KEY] = json!(first.bundle_pem());
+        set_object("roots", roots);
         let server = start_server().await;
         let ca = server.agent().authority().unwrap().current_ca().await.unwrap();
         let is_same = [

@@ -10,7 +10,8 @@ use lictor_core::{
     acl::Access,
     fsm::{ClaimCommand, Command},
 };
-use lictor_mesh::rebuild;
+use lictor_mesh::{rebuild, security_records};
+use lictor_runtime::pool;
 
 use super::{
     Context, HttpError, Request, Response,
@@ -39,6 +40,24 @@ pub(super) async fn restore_claims(cx: Context, request: Request) -> Result<Resp
     let owners: NameOwners = request.decode()?;
     let changes = rebuild::restore_claims(&*cx.current().await?, owners, &current_timestamp());
     Response::json(&cx.propose(Command::Claim(ClaimCommand::Update(changes))).await?)
+}
+
+/// `GET /v1/internal/security-records`.
+pub(super) async fn security_records(cx: Context, request: Request) -> Result<Response, HttpError> {
+    authorize_kubernetes_operator(&cx)?;
+    let version = request.param("version").map(|json| wire::from_slice(json.as_bytes()));
+    let version = version.transpose().map_err(HttpError::Decode)?;
+    let (state, config) = (cx.current().await?, cx.agent.config.load_full());
+    let collect =
+        || security_records::collect(&state, &config.datacenter, request.param("cluster"));
+    let mut records = pool::run(collect).await;
+    for entry in &records.remote_entries {
+        super::config_entry::authorize(&cx, entry.kind(), entry.name(), false)?;
+    }
+    // A secondary would forward the saved entries to its primary, which has newer ones.
+    records.is_version_lost = !config.is_secondary_server()
+        && version.is_some_and(|version| !state.has_entries_version(&version));
+    Response::json(&records)
 }
 
 /// Rejects a request whose sender has cached a state that no longer exists.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use lictor_api::{contract::ROOTS_KEY, error::chain};
+use lictor_api::error::chain;
 use lictor_auth::kubernetes::{Kubernetes, KubernetesError};
 use lictor_core::{
     feature_level::REBUILD_LEVEL,
@@ -13,7 +13,10 @@ use lictor_core::{
     state::{CertificateAuthority, State},
 };
 
-use super::{CaError, MeshCa};
+use super::{
+    CaError, MeshCa,
+    publish::{ROOT_IDS_KEY, root_ids},
+};
 
 impl MeshCa {
     #[must_use]
@@ -71,9 +74,10 @@ impl MeshCa {
         // A decoding error could quote the key.
         let ca = State::read_snapshot(&mut backup.as_slice()).ok().and_then(|state| state.ca);
         let ca = ca.ok_or_else(|| unusable("it is damaged, or from a newer version".to_owned()))?;
-        let published = kubernetes.read_config_map(kubernetes.roots_config_map(), ROOTS_KEY).await;
+        let published =
+            kubernetes.read_config_map(kubernetes.roots_config_map(), ROOT_IDS_KEY).await;
         // An outdated backup could bring back a root that was removed as compromised.
-        if published.map_err(failure(secret))?.is_some_and(|roots| roots != ca.bundle_pem()) {
+        if published.map_err(failure(secret))?.is_some_and(|ids| ids != root_ids(&ca)) {
             tracing::warn!(secret, "ignoring the CA backup, because the published roots differ");
             return Ok(None);
         }

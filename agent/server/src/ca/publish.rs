@@ -14,6 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Server;
 
+/// Only servers write this key. The chart can also write [`ROOTS_KEY`].
+pub(super) const ROOT_IDS_KEY: &str = "root-ids";
 /// Delay before retrying a failed write of the roots ConfigMap.
 const PUBLISH_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval at which the leader rewrites the roots ConfigMap even if the roots are unchanged. Each
@@ -28,18 +30,27 @@ const DELAY_AFTER_EXTERNAL_EDIT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct RootsConfigMapData {
     roots: String,
+    root_ids: String,
     trust_domain: String,
 }
 
 impl RootsConfigMapData {
     /// Builds the ConfigMap data from the CA's root certificates and trust domain.
     fn from_ca(ca: &CertificateAuthority) -> Self {
-        Self { roots: ca.bundle_pem(), trust_domain: ca.trust_domain() }
+        Self { roots: ca.bundle_pem(), root_ids: root_ids(ca), trust_domain: ca.trust_domain() }
     }
 
-    fn config_map_entries(&self) -> [(&'static str, &str); 2] {
-        [(ROOTS_KEY, &self.roots), ("trust-domain", &self.trust_domain)]
+    fn config_map_entries(&self) -> [(&'static str, &str); 3] {
+        [
+            (ROOTS_KEY, &self.roots),
+            (ROOT_IDS_KEY, &self.root_ids),
+            ("trust-domain", &self.trust_domain),
+        ]
     }
+}
+
+pub(super) fn root_ids(ca: &CertificateAuthority) -> String {
+    Vec::from_iter(ca.roots.iter().map(|root| root.id.as_str())).join("\n")
 }
 
 /// Writes the roots to the ConfigMap whenever this server is the leader. Runs until `shutdown`.

@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The chart renders the ConfigMap empty, so tools that replace objects clear it.
-const REWRITE_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const REWRITE_INTERVAL: Duration = Duration::from_secs(60);
 /// Keeps a request below the servers' size limit.
 const NAMES_PER_BATCH: usize = 1000;
 

@@ -2,13 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use lictor_api::{
-    contract::{META_K8S_CLUSTER, META_SOURCE_DATACENTER},
-    types::{
-        config_entry::{ConfigEntry, SERVICE_INTENTIONS},
-        health::HealthCheck,
-        rebuild::{AWAITING_NOTE, UNCONFIRMED_NOTE},
-    },
+use lictor_api::types::{
+    config_entry::{ConfigEntry, SERVICE_INTENTIONS},
+    health::HealthCheck,
+    rebuild::{AWAITING_NOTE, UNCONFIRMED_NOTE},
 };
 
 use crate::{
@@ -31,36 +28,37 @@ pub(super) fn mark_heartbeats(state: &mut State, change: &mut Change<'_>, replac
     state.upsert_checks(change, checks);
 }
 
-/// Repeats the changes to intentions that the operators of other datacenters made after `saved_at`.
+/// Repeats the changes to intentions that the operators of other datacenters made after `saved`.
 /// They would repeat them too, but this datacenter's proxies do not wait for those operators.
 pub(super) fn keep_remote_intentions(
     state: &mut State,
     change: &mut Change<'_>,
     replaced: &State,
-    saved_at: u64,
+    saved: &State,
 ) {
-    let is_copy = [replaced, state].iter().any(|it| it.replication.followed_datacenter().is_some());
-    if is_copy || replaced.entries_index() <= saved_at {
+    if [replaced, saved].iter().any(|it| it.replication.followed_datacenter().is_some()) {
         return;
     }
     let local = BTreeSet::from_iter(replaced.catalog.nodes().map(|it| it.datacenter.as_str()));
     // A cluster without any entry may have been uninstalled, so its saved entries return.
-    let mut owners = BTreeSet::from_iter(replaced.config_entries.all().filter_map(owner));
+    let mut owners =
+        BTreeSet::from_iter(replaced.config_entries.all().filter_map(|it| it.operator()));
     owners.retain(|(datacenter, _)| !local.contains(datacenter));
-    let is_remote = |entry: &&Arc<ConfigEntry>| owner(entry).is_some_and(|it| owners.contains(&it));
-    for saved in state.config_entries.clone().list(SERVICE_INTENTIONS).filter(is_remote) {
-        if replaced.config_entries.get(SERVICE_INTENTIONS, saved.name()).is_none() {
-            state.config_entries.delete(change, SERVICE_INTENTIONS, saved.name());
+    let is_remote =
+        |entry: &&Arc<ConfigEntry>| entry.operator().is_some_and(|it| owners.contains(&it));
+    // After a loss or a rollback, a missing entry may have been lost instead of deleted.
+    let is_ancestor = replaced.has_entries_version(&saved.entries_version());
+    for entry in saved.config_entries.list(SERVICE_INTENTIONS).filter(is_remote) {
+        if is_ancestor && replaced.config_entries.get(SERVICE_INTENTIONS, entry.name()).is_none() {
+            state.config_entries.delete(change, SERVICE_INTENTIONS, entry.name());
         }
     }
     for entry in replaced.config_entries.list(SERVICE_INTENTIONS).filter(is_remote) {
-        if entry.modify_index() > saved_at {
+        let index = entry.modify_index();
+        // An entry from another snapshot of a different history can be older than `saved`.
+        let is_comparable = is_ancestor || index >= replaced.restored_at();
+        if is_comparable && !saved.has_entries_version(&replaced.entries_version_at(index)) {
             upsert_config_entry(state, change, ConfigEntry::clone(entry));
         }
     }
-}
-
-/// Returns the datacenter and the cluster of the operator that manages `entry`.
-fn owner(entry: &Arc<ConfigEntry>) -> Option<(&str, &str)> {
-    entry.meta(META_SOURCE_DATACENTER).zip(entry.meta(META_K8S_CLUSTER))
 }

@@ -57,15 +57,35 @@ fn write_intentions(server: &mut TestServer, changes: &str) {
 
 #[test]
 fn restore_keeps_the_intentions_of_operators_in_other_datacenters() {
-    for (id, expected) in [("", "a=old b=new d=old e=new"), ("other", "a=old b=old c=old d=old")] {
+    for (id, expected) in
+        [("", "a=old b=new d=old e=new"), ("other", "a=old b=new c=old d=old e=new")]
+    {
         let mut server = server_with(&["east"], REBUILD_LEVEL);
         write_intentions(&mut server, "dc1/a=old dc2/b=old dc2/c=old dc3/d=old");
         let saved = server.state.to_snapshot().unwrap();
         write_intentions(&mut server, "dc1/a=new dc2/b=new dc2/c= dc3/d= dc2/e=new");
         server.state.cluster.id = id.into();
         server.restore("one", &saved);
-        let stored = server.state.config_entries.intentions();
-        let stored = Vec::from_iter(stored.map(|it| format!("{}={}", it.name, it.sources[0].name)));
-        assert_eq!(stored.join(" "), expected);
+        assert_eq!(stored_intentions(&server), expected);
     }
+}
+
+fn stored_intentions(server: &TestServer) -> String {
+    let stored = server.state.config_entries.intentions();
+    Vec::from_iter(stored.map(|it| format!("{}={}", it.name, it.sources[0].name))).join(" ")
+}
+
+#[test]
+fn restore_after_a_rollback_keeps_the_newer_intentions_of_both_states() {
+    let mut server = server_with(&["east"], REBUILD_LEVEL);
+    server.state.cluster.begin_epoch(1, 0);
+    write_intentions(&mut server, "dc2/a=old dc2/b=old");
+    let older_volume = server.state.clone();
+    write_intentions(&mut server, "dc2/a=saved dc2/c=saved");
+    let saved = server.state.to_snapshot().unwrap();
+    server.state = older_volume;
+    server.state.cluster.begin_epoch(2, server.state.index);
+    write_intentions(&mut server, "dc2/b=new dc1/x=one dc1/x=two dc1/x=three");
+    server.restore("one", &saved);
+    assert_eq!(stored_intentions(&server), "a=saved b=new c=saved");
 }

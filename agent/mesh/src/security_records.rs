@@ -1,0 +1,44 @@
+//! Collects the [`SecurityRecords`] of a state.
+
+use lictor_api::{
+    contract::{META_K8S_CLUSTER, META_POD_UID},
+    names::fold,
+    pod::PodId,
+    types::{
+        catalog::ServiceKind,
+        config_entry::{JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS},
+        security_records::SecurityRecords,
+    },
+};
+use lictor_core::state::State;
+
+/// Intentions come last, because they need protocols and providers.
+const SAVED_KINDS: [&str; 5] =
+    [PROXY_DEFAULTS, MESH, SERVICE_DEFAULTS, JWT_PROVIDER, SERVICE_INTENTIONS];
+
+/// With `cluster`, the running pods of other clusters are omitted.
+pub fn collect(state: &State, datacenter: &str, cluster: Option<&str>) -> SecurityRecords {
+    let mut records = SecurityRecords::default();
+    for (service, pods) in state.catalog.revoked() {
+        records.pods.entry(service.as_str().to_owned()).or_default().0.extend(pods.keys());
+    }
+    for service in state.catalog.instances().map(|it| it.service) {
+        let meta = |key| service.meta.get(key).map(String::as_str);
+        let Some(pod) = meta(META_POD_UID).and_then(PodId::of_uid) else { continue };
+        let name = match service.kind {
+            ServiceKind::ConnectProxy => fold(&service.proxy.destination_service_name),
+            _ => fold(&service.service),
+        };
+        if cluster.is_none() || cluster == meta(META_K8S_CLUSTER) {
+            records.pods.entry(name.into_owned()).or_default().0.insert(pod);
+        }
+    }
+    if state.replication.followed_datacenter().is_none() {
+        let entries = SAVED_KINDS.iter().flat_map(|kind| state.config_entries.list(kind));
+        let remote = entries.filter(|it| it.operator().is_some_and(|(of, _)| of != datacenter));
+        records.remote_entries = remote.map(|entry| entry.to_written_form()).collect();
+        records.remote_entries.iter_mut().for_each(|entry| entry.set_indexes(0, 0));
+        records.version = records.remote_entries.first().map(|_| state.entries_version());
+    }
+    records
+}

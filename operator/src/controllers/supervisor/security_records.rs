@@ -1,0 +1,224 @@
+//! Saves the servers' [`SecurityRecords`] in a ConfigMap, and restores them at the end of a rebuild.
+//!
+//! The records include running pods, so that a pod that ends during an outage is revoked too.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::{
+    Api,
+    api::{Patch, PatchParams},
+};
+use lictor_api::{
+    error::chain,
+    types::{
+        claim::{ClaimChanges, EndedPod},
+        config_entry::{ConfigEntry, SERVICE_INTENTIONS},
+        security_records::{SECURITY_RECORDS_CONFIG_MAP as NAME, SecurityRecords},
+    },
+};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::{POLL_INTERVAL, checkpoint::REWRITE_INTERVAL};
+use crate::{
+    context::Context,
+    controllers::{LastError, backoff, count_failure},
+    rebuild::Stage,
+    servers::{Servers as _, ServersError, http::HttpServers},
+};
+
+const KEY: &str = "records.json";
+/// Limits the load on etcd while pods change constantly.
+const SAVED_BYTES_PER_SECOND: u64 = 32 << 10;
+/// Keeps a request below the servers' size limit.
+const PODS_PER_BATCH: usize = 1000;
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error(transparent)]
+    Kubernetes(#[from] Box<kube::Error>),
+    #[error(transparent)]
+    Servers(#[from] ServersError),
+    #[error("the ConfigMap is damaged")]
+    Damaged(#[from] serde_json::Error),
+}
+
+fn api(context: &Context<HttpServers>) -> Api<ConfigMap> {
+    Api::namespaced(context.client.clone(), &context.config.namespace)
+}
+
+/// Performs the last stage of a rebuild.
+pub(super) async fn restore(context: &Context<HttpServers>) {
+    context.rebuild.wait_for(Stage::SecurityRecords).await;
+    let pass = context.rebuild.begin_pass(&[Stage::SecurityRecords]);
+    let (mut backoff, mut last_error) = (backoff(), LastError::default());
+    while let Err(error) = try_restore(context).await {
+        count_failure("checkpoint");
+        if last_error.is_new(&error) {
+            tracing::warn!(
+                config_map = NAME,
+                error = chain(&error),
+                "failed to restore the security records"
+            );
+        }
+        pass.block(format!("the records of the ConfigMap {NAME}"));
+        sleep(backoff.next_pause()).await;
+    }
+    pass.complete();
+}
+
+async fn try_restore(context: &Context<HttpServers>) -> Result<(), Error> {
+    let map = match api(context).get_opt(NAME).await {
+        // COMPAT: an older chart has no such ConfigMap, and grants no access to it.
+        Err(kube::Error::Api(status)) if status.code == 403 => None,
+        other => other.map_err(Box::new)?,
+    };
+    let Some(text) = map.and_then(|map| map.data?.remove(KEY)) else { return Ok(()) };
+    let (saved, servers) = (serde_json::from_str::<SecurityRecords>(&text)?, &context.servers);
+    let version = saved.version.as_ref().map(|it| json!(it).to_string());
+    let query = version.as_deref().map(|json| ("version", json));
+    let Some(current) = servers.security_records(query.as_slice()).await? else { return Ok(()) };
+    for ended in ended_pods(&saved, &current).chunks(PODS_PER_BATCH) {
+        servers.claim(&ClaimChanges { ended: ended.to_vec(), ..<_>::default() }).await?;
+    }
+    let [deleted, written] = entry_changes(&saved, &current);
+    for entry in deleted {
+        servers.remove_entry(entry).await?;
+    }
+    for entry in written {
+        servers.overwrite_entry(entry).await?;
+    }
+    Ok(())
+}
+
+/// Returns the saved pods that the rebuild has neither registered nor revoked.
+fn ended_pods(saved: &SecurityRecords, current: &SecurityRecords) -> Vec<EndedPod> {
+    let mut ended = Vec::new();
+    for (service, pods) in &saved.pods {
+        let known = current.pods.get(service);
+        let missing = pods.0.iter().filter(|pod| known.is_none_or(|it| !it.0.contains(pod)));
+        ended.extend(
+            missing.map(|pod| EndedPod { service: service.clone(), uid: pod.uid_prefix() }),
+        );
+    }
+    ended
+}
+
+/// Returns the entries to delete, and those to write. Secondaries cannot write to a primary that has
+/// lost its history, so only then are the saved entries certain to be newer.
+fn entry_changes<'a>(
+    saved: &'a SecurityRecords,
+    current: &'a SecurityRecords,
+) -> [Vec<&'a ConfigEntry>; 2] {
+    if !current.is_version_lost {
+        return <_>::default();
+    }
+    let key = |entry: &'a ConfigEntry| (entry.kind(), entry.name());
+    let mut stored = BTreeMap::from_iter(current.remote_entries.iter().map(|it| (key(it), it)));
+    let written =
+        saved.remote_entries.iter().filter(|it| stored.remove(&key(it)) != Some(it)).collect();
+    let operators = BTreeSet::from_iter(saved.remote_entries.iter().map(ConfigEntry::operator));
+    stored
+        .retain(|(kind, _), it| *kind == SERVICE_INTENTIONS && operators.contains(&it.operator()));
+    [stored.into_values().collect(), written]
+}
+
+/// Passes the error of each write to `report`. Never returns.
+pub(super) async fn keep_saved(context: &Context<HttpServers>, report: impl Fn(Option<String>)) {
+    let (mut saved, mut rewrite_at, mut last_error) =
+        (String::new(), Instant::now(), LastError::default());
+    let mut pause = Duration::ZERO;
+    loop {
+        sleep(pause).await;
+        pause = POLL_INTERVAL;
+        // The other controllers report unreachable servers.
+        let Ok(Some(text)) = read(context).await else { continue };
+        pause += Duration::from_secs(text.len() as u64 / SAVED_BYTES_PER_SECOND);
+        if text == saved && Instant::now() < rewrite_at {
+            continue;
+        }
+        let patch = Patch::Merge(json!({"data": {KEY: text}}));
+        let Err(error) = api(context).patch(NAME, &PatchParams::default(), &patch).await else {
+            (saved, rewrite_at, last_error) =
+                (text, Instant::now() + REWRITE_INTERVAL, <_>::default());
+            report(None);
+            continue;
+        };
+        count_failure("checkpoint");
+        let reason = match &error {
+            kube::Error::Api(status) => status.message.clone(),
+            other => chain(other),
+        };
+        if last_error.is_new(&error) {
+            tracing::warn!(
+                config_map = NAME,
+                error = reason,
+                "failed to save the security records"
+            );
+        }
+        report(Some(reason));
+    }
+}
+
+async fn read(context: &Context<HttpServers>) -> Result<Option<String>, ServersError> {
+    let records = context.servers.security_records(&[("cluster", &context.config.cluster)]).await?;
+    // The fence is checked before the read, so a restore could have come in between.
+    context.servers.rebuild_status().await?;
+    Ok(records.map(|records| json!(records).to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_api::{
+        contract::{META_K8S_CLUSTER, META_SOURCE_DATACENTER},
+        pod::PodId,
+    };
+
+    use super::*;
+
+    #[test]
+    fn only_pods_that_lost_their_name_are_revoked() {
+        let [saved, current] =
+            [[("web", 1), ("web", 2), ("db", 3)], [("web", 1), ("api", 3), ("web", 4)]].map(
+                |pods| {
+                    let mut records = SecurityRecords::default();
+                    for (service, id) in pods {
+                        records.pods.entry(service.to_owned()).or_default().0.insert(PodId(id));
+                    }
+                    records
+                },
+            );
+        let ended = ended_pods(&saved, &current);
+        let ended = ended.iter().map(|it| (&*it.service, PodId::of_uid(&it.uid).unwrap().0));
+        assert_eq!(Vec::from_iter(ended), [("db", 3), ("web", 2)]);
+    }
+
+    #[test]
+    fn saved_entries_apply_only_after_a_loss_of_history() {
+        let entry = |text: &str| {
+            let [datacenter, name, action] =
+                Vec::from_iter(text.split(['/', '='])).try_into().unwrap();
+            let entry = json!({
+                "Kind": SERVICE_INTENTIONS, "Name": name, "Sources": [{"Name": "web", "Action": action}],
+                "Meta": {META_SOURCE_DATACENTER: datacenter, META_K8S_CLUSTER: "east"},
+            });
+            ConfigEntry::read(entry).unwrap()
+        };
+        let lists =
+            ["dc2/a=deny dc2/b=deny dc2/c=deny", "dc2/a=deny dc2/b=allow dc2/d=allow dc3/e=deny"];
+        for (is_version_lost, expected) in [(true, ["d", "bc"]), (false, ["", ""])] {
+            let [saved, current] = lists.map(|list| SecurityRecords {
+                remote_entries: list.split(' ').map(entry).collect(),
+                is_version_lost,
+                ..<_>::default()
+            });
+            let names =
+                |list: Vec<&ConfigEntry>| String::from_iter(list.iter().map(|it| it.name()));
+            assert_eq!(entry_changes(&saved, &current).map(names), expected);
+        }
+    }
+}
