@@ -118,6 +118,16 @@ impl Record {
 
     /// Logs and counts the connection. If it failed, also adds it to `failures`.
     pub(crate) fn close(self, outcome: &Outcome, failures: &Failures) {
+        self.close_with_server_name(outcome, None, failures);
+    }
+
+    /// Like [`Self::close`], but also reports the TLS server name that has no route.
+    pub(crate) fn close_with_server_name(
+        self,
+        outcome: &Outcome,
+        server_name: Option<&str>,
+        failures: &Failures,
+    ) {
         self.update_byte_metrics();
         metrics::connection_closed(self.side, &self.service, outcome.class);
         let is_unauthenticated = self.side == Side::Inbound && self.identity.is_none();
@@ -140,7 +150,8 @@ impl Record {
             Side::Outbound => self.dst_addr,
         };
         let datacenter = self.peer_datacenter.as_deref();
-        let peer = FailedPeer { address, identity: self.identity.as_ref(), datacenter };
+        let peer =
+            FailedPeer { address, identity: self.identity.as_ref(), datacenter, server_name };
         failures.record_failure(self.side, &self.service, peer, outcome);
         let (sent, received) = self.bytes.get();
         let inferred = self.inferred_peer().map(|peer| tracing::field::display(&peer.name));

@@ -11,6 +11,7 @@ pub mod contract;
 pub mod duration;
 pub mod envoy_settings;
 pub mod error;
+pub mod failure;
 pub mod go;
 pub mod limits;
 pub mod mesh;

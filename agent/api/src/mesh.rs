@@ -86,10 +86,10 @@ pub const CONFIG_IGNORED: &str = "config_ignored";
 
 /// The result of a reported failure if calls go to a failover target, although the catalog lists
 /// healthy instances of the preferred target.
-pub const FAILED_OVER: &str = "failed_over";
+pub const FAILED_OVER: &str = crate::failure::Class::FailedOver.as_str();
 
 /// The result with which a transparent pod reports that it cannot show its callers' addresses.
-pub const NO_CALLER_ADDRESS: &str = "no_caller_address";
+pub const NO_CALLER_ADDRESS: &str = crate::failure::Class::NoCallerAddress.as_str();
 
 /// Age up to which a [`FAILED_OVER`] report is current. A proxy repeats it every 10 seconds.
 pub const MAX_FAILOVER_AGE_SECONDS: i64 = 60;

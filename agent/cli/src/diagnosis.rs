@@ -31,8 +31,9 @@ use lictor_api::{
     client::{Answer, Client, ClientError},
     contract::{FILTERED_HEADER, MAY_BE_FILTERED_HEADER},
     error::{chain, plain},
+    failure::{PathCause, UnappliedCause},
     mesh::MAX_REPORTED_TEXT_BYTES,
-    names::{fold, prefix},
+    names::prefix,
     types::{
         config_entry::unapplied::{self, REPORT_PATH, UnappliedEntry},
         connect::CaRootList,
@@ -393,16 +394,15 @@ pub(crate) async fn unapplied_entries(client: &Client) -> Vec<UnappliedEntry> {
     report.unwrap_or_default().entries
 }
 
-/// Returns whether the only fault of `entry` is a `Destination` that no gateway links.
-fn is_unlinked_destination(entry: &UnappliedEntry) -> bool {
-    entry.warning.starts_with("Destination is not applied until") && !entry.warning.contains("; ")
-}
-
-/// Returns whether `entry` only repeats `problem`, the server's description of a missing link.
-pub(crate) fn repeats_missing_link(entry: &UnappliedEntry, problem: &str) -> bool {
-    is_unlinked_destination(entry)
-        && fold(problem)
-            .starts_with(&format!("no terminating gateway links {:?}", fold(&entry.name)))
+/// Returns whether `entry` only repeats a problem on the path to `service`.
+pub(crate) fn repeats_missing_link(
+    entry: &UnappliedEntry,
+    cause: PathCause,
+    service: &str,
+) -> bool {
+    entry.cause == UnappliedCause::UnlinkedDestination
+        && cause == PathCause::UnlinkedDestination
+        && entry.name.eq_ignore_ascii_case(service)
 }
 
 /// Returns a warning for each config entry that is not fully applied, up to a limit.
@@ -420,7 +420,7 @@ pub(crate) fn unapplied_findings<'a>(
         let flags =
             format!("-kind {} -name {}", shell_quote(&entry.kind), shell_quote(&entry.name));
         let mend = match entry.partial {
-            true if is_unlinked_destination(entry) => {
+            true if entry.cause == UnappliedCause::UnlinkedDestination => {
                 "add it to Services in a terminating-gateway entry, and run that gateway".to_owned()
             }
             true => format!(

@@ -5,37 +5,64 @@
 
 use std::{fmt, io, net::SocketAddr};
 
+use lictor_api::failure::JoinCause;
+
 use super::gate::Holder;
 
 /// Fragments of cryptic serf and memberlist errors, each with the message that replaces the whole
-/// error.
-const ERROR_REWRITES: [(&str, &str); 5] = [
+/// error, and its cause.
+const ERROR_REWRITES: [(&str, &str, JoinCause); 5] = [
     // The remote agent reports that it has no key for this agent's message.
-    ("remote error: key not found", "gossip there is not encrypted, and this agent has a key"),
-    ("no installed keys could decrypt", "gossip there is encrypted with another key"),
-    ("key not found for decryption", "gossip there is encrypted, and this agent has no key"),
+    (
+        "remote error: key not found",
+        "gossip there is not encrypted, and this agent has a key",
+        JoinCause::GossipKey,
+    ),
+    (
+        "no installed keys could decrypt",
+        "gossip there is encrypted with another key",
+        JoinCause::GossipKey,
+    ),
+    (
+        "key not found for decryption",
+        "gossip there is encrypted, and this agent has no key",
+        JoinCause::GossipKey,
+    ),
     // The peer is either an agent without a key or an unrelated program.
     (
         "remote is not encrypted",
         "the peer does not speak encrypted gossip, and this agent has a key",
+        JoinCause::UnencryptedPeer,
     ),
-    ("unknown tag", "the peer does not speak gossip"),
+    ("unknown tag", "the peer does not speak gossip", JoinCause::Unknown),
 ];
+
+/// COMPAT: memberlist carries a peer's rejection only as text, so these fragments of
+/// `AdmissionError` are part of the gossip protocol.
+const REJECTIONS: [(&str, JoinCause); 2] =
+    [("is of datacenter", JoinCause::OtherDatacenter), ("is used by", JoinCause::NameInUse)];
 
 /// An error from serf or memberlist, as a single line.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct EngineError(String);
+#[error("{message}")]
+pub struct EngineError {
+    message: String,
+    cause: JoinCause,
+}
 
 impl EngineError {
     /// Converts a serf or memberlist error. Multi-line error lists are joined into one line.
     pub(super) fn new(error: &impl fmt::Display) -> Self {
         let text = error.to_string();
-        if let Some((_, ours)) = ERROR_REWRITES.iter().find(|(theirs, _)| text.contains(theirs)) {
-            return Self((*ours).to_owned());
+        if let Some((_, ours, cause)) =
+            ERROR_REWRITES.iter().find(|(theirs, ..)| text.contains(theirs))
+        {
+            return Self { message: (*ours).to_owned(), cause: *cause };
         }
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-        Self(lines.collect::<Vec<_>>().join("; "))
+        let rejection = REJECTIONS.iter().find(|(fragment, _)| text.contains(fragment));
+        let cause = rejection.map_or(JoinCause::Unknown, |(_, cause)| *cause);
+        Self { message: lines.collect::<Vec<_>>().join("; "), cause }
     }
 }
 
@@ -81,6 +108,18 @@ pub enum JoinError {
     /// The pool has been shut down.
     #[error("this agent has left the pool")]
     Stopped,
+}
+
+impl JoinError {
+    pub(super) fn join_cause(&self) -> JoinCause {
+        match self {
+            Self::Unreachable(errors) => {
+                errors.iter().map(|error| error.reason.cause).min().unwrap_or_default()
+            }
+            Self::NameInUse { .. } => JoinCause::NameInUse,
+            Self::Stopped => JoinCause::Unknown,
+        }
+    }
 }
 
 /// A failure to join through one address.

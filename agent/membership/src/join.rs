@@ -21,6 +21,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use lictor_api::failure::JoinCause;
 use lictor_runtime::backoff::jittered_delay;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -52,7 +53,7 @@ pub struct Exhausted;
 
 impl Pool {
     /// Returns the error of the last join attempt, if this agent is still alone.
-    pub fn join_problem(&self) -> Option<String> {
+    pub fn join_problem(&self) -> Option<(String, JoinCause)> {
         let problem = self.0.join_problem.lock().unwrap_or_else(PoisonError::into_inner).clone();
         problem.filter(|_| is_alone(&self.members(), self.name()))
     }
@@ -157,11 +158,11 @@ async fn rejoin_while_alone(pool: &Pool, settings: &JoinSettings) -> Result<(), 
         if members.wait_for(|members| plan.lacks_members(members)).await.is_err() {
             return Ok(());
         }
-        let attempt = attempt_join(pool, settings).await;
+        let (attempt, cause) = attempt_join(pool, settings).await;
         plan.is_reached |= !matches!(attempt, JoinOutcome::Failed { .. });
         plan.is_target |= matches!(attempt, JoinOutcome::Failed { is_target: true, .. });
         // Report no problem without join targets, because such a server may be meant to run alone.
-        let problem = attempt.problem().filter(|_| has_targets);
+        let problem = attempt.problem().filter(|_| has_targets).map(|text| (text, cause));
         *pool.0.join_problem.lock().unwrap_or_else(PoisonError::into_inner) = problem;
         let joined = !plan.lacks_members(&pool.members());
         let wait = if joined { MIN_RETRY_INTERVAL } else { plan.record_failure(settings)? };
@@ -237,7 +238,7 @@ impl JoinOutcome {
 
 /// Joins through all targets. Each cloud is its own group, because a cloud API can take a minute to
 /// fail and must not delay the other targets.
-async fn attempt_join(pool: &Pool, settings: &JoinSettings) -> JoinOutcome {
+async fn attempt_join(pool: &Pool, settings: &JoinSettings) -> (JoinOutcome, JoinCause) {
     let (clouds, others): (Vec<Target>, Vec<Target>) =
         settings.targets.iter().cloned().partition(Target::is_cloud);
     let is_live_peer = |member: &Member| member.name != pool.name() && member.is_alive();
@@ -251,7 +252,9 @@ async fn attempt_join(pool: &Pool, settings: &JoinSettings) -> JoinOutcome {
     if !others.is_empty() || !saved.is_empty() {
         groups.push(join_group(pool, resolver, &others, saved, &turn));
     }
-    join_all(groups).await.into_iter().reduce(JoinOutcome::merge).unwrap_or(JoinOutcome::OnlySelf)
+    let (outcomes, causes): (Vec<_>, Vec<_>) = join_all(groups).await.into_iter().unzip();
+    let outcome = outcomes.into_iter().reduce(JoinOutcome::merge).unwrap_or(JoinOutcome::OnlySelf);
+    (outcome, causes.into_iter().min().unwrap_or_default())
 }
 
 /// Joins through `targets` and the `saved` addresses. `turn` lets one group join at a time, because
@@ -262,26 +265,31 @@ async fn join_group(
     targets: &[Target],
     saved: Vec<SocketAddr>,
     turn: &Mutex<()>,
-) -> JoinOutcome {
+) -> (JoinOutcome, JoinCause) {
     let (mut addresses, problems) = target::resolve(targets, resolver).await;
+    let is_auto_join =
+        |target: &Target| matches!(target, Target::Cloud { .. } | Target::Unusable(_));
+    let has_failed_auto_join = !problems.is_empty() && targets.iter().any(is_auto_join);
+    let cause = if has_failed_auto_join { JoinCause::AutoJoin } else { JoinCause::Unknown };
     addresses.extend(saved);
     let own = pool.local_address();
     let is_target = addresses.contains(&own);
     let only_self = problems.is_empty() && addresses.iter().all(|address| *address == own);
     let addresses = distinct_peer_addresses(addresses, own);
     if only_self {
-        return JoinOutcome::OnlySelf;
+        return (JoinOutcome::OnlySelf, cause);
     }
     if addresses.is_empty() {
-        return JoinOutcome::Failed { problem: problems.join("; "), is_target };
+        return (JoinOutcome::Failed { problem: problems.join("; "), is_target }, cause);
     }
     tracing::debug!(target: "agent", "({}) joining: addresses={addresses:?}", pool.profile().name());
     let _turn = turn.lock().await;
     match pool.join(&addresses).await {
-        Ok(count) => JoinOutcome::Contacted { count, problems: Vec::new() },
+        Ok(count) => (JoinOutcome::Contacted { count, problems: Vec::new() }, JoinCause::Unknown),
         Err(error) => {
             let problems = problems.into_iter().chain([error.to_string()]);
-            JoinOutcome::Failed { problem: problems.collect::<Vec<_>>().join("; "), is_target }
+            let problem = problems.collect::<Vec<_>>().join("; ");
+            (JoinOutcome::Failed { problem, is_target }, cause.min(error.join_cause()))
         }
     }
 }

@@ -73,7 +73,10 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use lictor_api::contract::{ROLE_SERVER, TAG_ROLE};
+use lictor_api::{
+    contract::{ROLE_SERVER, TAG_ROLE},
+    failure::JoinCause,
+};
 use lictor_runtime::{TaskFailed, Tasks};
 use serf::event::EventProducer;
 use tokio::{
@@ -115,7 +118,7 @@ struct Inner {
     peers: peers::PeerFile,
     rejoin_after_leave: bool,
     /// The error of the last join attempt, if it failed.
-    join_problem: Mutex<Option<String>>,
+    join_problem: Mutex<Option<(String, JoinCause)>>,
     /// serf's member list at the time when `members` was last updated.
     published: tokio::sync::Mutex<Vec<EngineMember>>,
     /// Wakes the task that refreshes `members`.

@@ -410,8 +410,11 @@ impl<'a> RouteExplainer<'a> {
         };
         let ResolvedTarget { service, subset, datacenter, peer, external, .. } = resolved;
         let remote_problem = resolved.problem.filter(|_| is_readable);
-        let remote_problem = remote_problem
-            .map(|it| PathProblem { problem: it.describe(&datacenter), fix: it.fix() });
+        let remote_problem = remote_problem.map(|it| PathProblem {
+            problem: it.describe(&datacenter),
+            fix: it.fix(),
+            ..Default::default()
+        });
         let is_visible = is_readable && finder.sees_all_nodes() && !path.is_hidden;
         let (healthy, problem) = match path.problem {
             // Without data from the datacenter, the count reveals nothing about its nodes.
@@ -419,7 +422,7 @@ impl<'a> RouteExplainer<'a> {
             Some(problem) if is_visible => (Some(0), Some(problem)),
             _ => (is_visible.then_some(resolved.healthy), remote_problem),
         };
-        let PathProblem { problem, fix } = problem.unwrap_or_default();
+        let PathProblem { problem, fix, cause, .. } = problem.unwrap_or_default();
         let used_mode = Some(mode).filter(|mode| *mode != MeshGatewayMode::None);
         ExplainedTarget {
             service,
@@ -429,6 +432,7 @@ impl<'a> RouteExplainer<'a> {
             healthy,
             problem,
             fix,
+            cause,
             decision: None,
             mesh_gateway_mode: used_mode.map(|mode| mode.to_string()).unwrap_or_default(),
             gateways: path.hops,

@@ -40,7 +40,7 @@ pub struct Decision {
 /// Authorizes a connection from service `source` to service `destination`. `default_allow`
 /// applies when no intention matches.
 pub fn decide(state: &State, source: &str, destination: &str, default_allow: bool) -> Decision {
-    match find_deciding_intention(&state.config_entries, source, destination) {
+    match find_enforced_intention(state, source, destination) {
         Some(row) => {
             let layer = if row.inspects_requests() { "L7" } else { "L4" };
             Decision {
@@ -55,7 +55,7 @@ pub fn decide(state: &State, source: &str, destination: &str, default_allow: boo
     }
 }
 
-/// Returns whether a connection may be opened, as [`decide`] does.
+/// Returns whether a connection may be opened. Unlike [`decide`], it ignores claims.
 pub fn permits(
     entries: &ConfigEntries,
     source: &str,
@@ -185,6 +185,20 @@ pub(crate) fn find_deciding_intention<'a>(
 ) -> Option<IntentionRef<'a>> {
     let mut stored = patterns_matching(destination).filter_map(|it| entries.intentions_for(&it));
     stored.find_map(|entry| patterns_matching(source).find_map(|it| IntentionRef::find(entry, &it)))
+}
+
+/// Like [`find_deciding_intention`], but also denies [`unlisted_names`], as sidecars do.
+pub(crate) fn find_enforced_intention<'a>(
+    state: &'a State,
+    source: &str,
+    destination: &str,
+) -> Option<IntentionRef<'a>> {
+    let entries = &state.config_entries;
+    let mut stored = patterns_matching(destination).filter_map(|it| entries.intentions_for(&it));
+    stored.find_map(|entry| {
+        new_names::find_denial(state, entry, source)
+            .or_else(|| patterns_matching(source).find_map(|it| IntentionRef::find(entry, &it)))
+    })
 }
 
 fn sort_by_precedence<'a>(

@@ -142,6 +142,8 @@ fn truncate_status(status: &SidecarStatus) -> SidecarStatus {
         identity: truncate(&failure.identity),
         result: truncate(&failure.result),
         error: truncate(&failure.error),
+        cause: truncate(&failure.cause),
+        server_name: truncate(&failure.server_name),
     });
     let problems = status.problems.iter().take(MAX_REPORTED_FAILURES);
     SidecarStatus {
@@ -166,7 +168,14 @@ fn problem_code(code: Code) -> ProxyProblemCode {
 
 fn estimate_report_bytes((node, proxy_id): &ProxyKey, report: &SidecarReport) -> usize {
     let failures = report.status.failures.iter().map(|failure| {
-        let texts = [&failure.service, &failure.identity, &failure.result, &failure.error];
+        let texts = [
+            &failure.service,
+            &failure.identity,
+            &failure.result,
+            &failure.error,
+            &failure.cause,
+            &failure.server_name,
+        ];
         size_of::<ConnectionFailure>() + texts.iter().map(|text| text.len()).sum::<usize>()
     });
     let problems = report.status.problems.iter().map(|it| size_of_val(it) + it.detail.len());

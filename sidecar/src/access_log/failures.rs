@@ -18,20 +18,18 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use lictor_api::SpiffeId;
+use lictor_api::{SpiffeId, failure::LINK_UNUSABLE};
 use lictor_runtime::log_throttle::LogThrottle;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::outcome::{Class, Outcome, Side};
+use crate::outcome::{Class, FailureCause, Outcome, Side};
 
 /// Maximum number of entries. The oldest is evicted first.
 const MAX_FAILURES: usize = 64;
 /// This many plaintext callers get a log line of their own in each period.
 const MAX_LOGGED_CALLERS: usize = 100;
 const CALLER_LOG_PERIOD: Duration = Duration::from_secs(10);
-/// The result that reports show for a standing problem.
-pub(crate) const LINK_UNUSABLE: &str = "link_unusable";
 
 /// Where a standing problem of a linked service was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,6 +57,9 @@ pub(crate) struct Failure {
     /// The datacenter of the other service, or an empty string for the sidecar's own.
     datacenter: String,
     pub(crate) class: Class,
+    pub(crate) cause: FailureCause,
+    /// The TLS server name for which a gateway has no route, or an empty string.
+    pub(crate) server_name: String,
     pub(crate) error: String,
 }
 
@@ -69,6 +70,7 @@ pub(crate) struct FailedPeer<'a> {
     pub(crate) identity: Option<&'a SpiffeId>,
     /// `None` for the sidecar's own datacenter.
     pub(crate) datacenter: Option<&'a str>,
+    pub(crate) server_name: Option<&'a str>,
 }
 
 impl Failure {
@@ -95,6 +97,8 @@ impl Failure {
             "PeerDatacenter": self.datacenter,
             "Result": self.class.as_str(),
             "Error": self.error,
+            "Cause": self.cause.as_str(),
+            "ServerName": self.server_name,
         })
     }
 }
@@ -139,6 +143,8 @@ impl Failures {
             identity: peer.identity.map(ToString::to_string).unwrap_or_default(),
             datacenter: peer.datacenter.unwrap_or_default().to_owned(),
             class: outcome.class,
+            cause: outcome.cause,
+            server_name: peer.server_name.unwrap_or_default().to_owned(),
             error: outcome.reason.clone().unwrap_or_default(),
         };
         self.last.send_modify(|last| {
@@ -178,7 +184,7 @@ impl Failures {
         let resolved = old.iter().filter(|(service, problem)| new.get(*service) != Some(*problem));
         let resolved: BTreeSet<&str> = resolved.map(|(_, problem)| problem.as_str()).collect();
         self.last.send_modify(|last| {
-            last.retain(|it| !resolved.iter().any(|problem| it.error.ends_with(*problem)));
+            last.retain(|it| !resolved.iter().any(|problem| it.error.contains(*problem)));
         });
     }
 
@@ -223,6 +229,8 @@ impl Failures {
                 identity: String::new(),
                 datacenter: String::new(),
                 class: Class::Unsupported,
+                cause: FailureCause::Unknown,
+                server_name: String::new(),
                 error,
             };
             let mut entry = problem.to_json(reporter);
@@ -253,7 +261,12 @@ mod tests {
         failures.record_failure(Side::Outbound, "db", db, &refused("second"));
         failures.record_failure(Side::Outbound, "db", db, &Outcome::new(Class::Ok));
         failures.record_failure(Side::Outbound, "db", db, &Outcome::new(Class::IdleTimeout));
-        failures.record_failure(Side::Outbound, "db", remote_db, &refused("other"));
+        failures.record_failure(
+            Side::Outbound,
+            "db",
+            remote_db,
+            &refused("other").with_cause(FailureCause::Relayed),
+        );
         failures.record_failure(
             Side::Inbound,
             "web",
@@ -264,6 +277,7 @@ mod tests {
         let values = |key: &str| last.iter().map(|last| last[key].clone()).collect::<Vec<_>>();
         assert_eq!(values("Result"), ["connect_failed", "connect_failed", "denied"]);
         assert_eq!(values("PeerDatacenter"), ["", "dc2", ""]);
+        assert_eq!(values("Cause"), ["", "relayed", ""]);
         assert_eq!(values("Error"), ["second", "other", ""]);
         assert_eq!(values("Identity"), ["", "", "spiffe://t/ns/default/dc/dc1/svc/web"]);
     }

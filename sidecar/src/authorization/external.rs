@@ -26,7 +26,7 @@ use self::{grpc_service::GrpcService, http_service::HttpService};
 use super::{BodySource, Caller, Refusal, connector::Connector, empty_response};
 use crate::{
     net::fetch::Failure,
-    outcome::{Class, Outcome},
+    outcome::{Class, FailureCause, Outcome},
 };
 
 /// The services that must all allow a request or connection, in order.
@@ -190,7 +190,8 @@ impl ExternalService {
             Ok(Decision::Deny(response)) => {
                 let (address, status) = (&self.settings.address, response.status().as_u16());
                 let reason = format!("denied by the ext-authz service at {address} with {status}");
-                let outcome = Outcome::because(Class::ExternalDenied, reason);
+                let outcome = Outcome::because(Class::ExternalDenied, reason)
+                    .with_cause(FailureCause::AuthorizerDenied);
                 Err(Box::new(Refusal { outcome, response: Some(response) }))
             }
             Err(CheckError::Service(error)) => {
@@ -222,7 +223,11 @@ impl ExternalService {
 }
 
 fn failure_refusal(reason: &str, response: Option<Response<Bytes>>) -> Box<Refusal> {
-    Box::new(Refusal { outcome: Outcome::because(Class::ExternalFailed, reason), response })
+    Box::new(Refusal {
+        outcome: Outcome::because(Class::ExternalFailed, reason)
+            .with_cause(FailureCause::AuthorizerFailed),
+        response,
+    })
 }
 
 /// Returns `code` as a status, if a final response can have it.

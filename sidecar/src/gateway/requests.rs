@@ -271,7 +271,7 @@ impl GatewayRequests {
         let backend = config.backends.get(&gateway.split.backend);
         let Some(router) = backend.and_then(|backend| backend.router()) else {
             let reason = backend.and_then(|it| it.cluster.target()?.unsupported.clone());
-            return exchange.reject(Outcome { class: Class::NoEndpoints, reason }, None);
+            return exchange.reject(Outcome { reason, ..Outcome::new(Class::NoEndpoints) }, None);
         };
         let drain = &self.listener.environment.drain;
         router

@@ -33,7 +33,7 @@ use crate::{
         redirect::caller_address::{self, CallerDialer},
         unix,
     },
-    outcome::{Class, Outcome, Side},
+    outcome::{Class, FailureCause, Outcome, Side},
 };
 
 /// Timeout for connecting to the local application, unless the proxy's registration sets
@@ -187,6 +187,7 @@ impl Application {
         let failed = |reason: &str| {
             let at = plan.first.describe(plan.port);
             Outcome::because(Class::DialFailed, format_args!("dialing {at}: {reason}"))
+                .with_cause(FailureCause::ApplicationUnreachable)
         };
         let began = Instant::now();
         if !self.with_port_circuit_breaker(plan.port, |breaker| breaker.allows_dial(began)) {

@@ -192,7 +192,7 @@ fn check_response(answer: io::Result<Frame>, sent_early_data: bool) -> Result<()
     // network attacker make a request run twice.
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     let is_peer_alert = matches!(tls, Some(rustls::Error::AlertReceived(_)));
-    let Outcome { class, reason } = handshake::failure(&error);
+    let Outcome { class, reason, .. } = handshake::failure(&error);
     let reason = format!("no response from the destination: {}", reason.unwrap_or_default());
     let outcome = Outcome::because(class, reason);
     if is_peer_alert || !sent_early_data {

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     access_log::failures::FailedPeer,
     metrics::requests::{MAX_GRPC_STATUS, RequestSample, RouteMetrics},
-    outcome::{Class, Outcome, Side},
+    outcome::{Class, FailureCause, Outcome, Side},
     target::{GatewayHop, ServiceSubset},
     traffic::{Call, FailureReason, Labels},
 };
@@ -180,7 +180,7 @@ impl RequestRecord {
                     ),
                     None => "reported by the destination's sidecar; see its log".to_owned(),
                 };
-                Outcome::because(class, reason)
+                Outcome::because(class, reason).with_cause(FailureCause::Relayed)
             }
             (None, None) => Outcome::new(if self.is_complete { Class::Ok } else { Class::Reset }),
         }
@@ -251,7 +251,12 @@ impl Drop for RequestRecord {
             Side::Outbound => details.destination,
         };
         let datacenter = details.peer_datacenter.as_deref();
-        let peer = FailedPeer { address, identity: source.identity.as_ref(), datacenter };
+        let peer = FailedPeer {
+            address,
+            identity: source.identity.as_ref(),
+            datacenter,
+            server_name: None,
+        };
         source.failures.record_failure(side, service, peer, &outcome);
         log_request(source, details, sample, outcome.reason.as_deref(), now);
         if let Some(start) = span {

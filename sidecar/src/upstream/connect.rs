@@ -122,7 +122,7 @@ pub(crate) async fn connect(
                 attempt.instance.pools.drop_idle_connections();
                 failover.allow_again(&attempt);
             }
-            Err(OpenError::Unopened(Outcome { class, reason })) => {
+            Err(OpenError::Unopened(Outcome { class, reason, .. })) => {
                 failover.record_failure(&attempt, class, &reason.unwrap_or_default());
             }
             Err(OpenError::Denied) => {
@@ -132,7 +132,7 @@ pub(crate) async fn connect(
             Err(OpenError::Broken(error)) => return Err(Outcome::because(Class::Reset, error)),
             // Do not try another instance, because data that was already sent may have reached the
             // application.
-            Err(OpenError::Unanswered(Outcome { class, reason })) => {
+            Err(OpenError::Unanswered(Outcome { class, reason, .. })) => {
                 let reason = reason.unwrap_or_default();
                 failover.set_last_failure(&attempt.instance, class, &reason);
                 // Eject the instance only if the connection was new. A pooled connection reaches

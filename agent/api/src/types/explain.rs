@@ -117,6 +117,9 @@ pub struct ExplainedTarget {
     /// The remedy for `problem`. Commands are in backticks.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub fix: String,
+    /// The code for `problem`.
+    #[serde(skip_serializing_if = "crate::types::is_default")]
+    pub cause: crate::failure::PathCause,
     /// The decision if this standby target became active. `None` for the active target, for a
     /// remote target, and if the caller may not read the target's intentions.
     pub decision: Option<IntentionDecision>,

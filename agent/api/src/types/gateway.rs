@@ -41,6 +41,12 @@ pub struct PathProblem {
     pub problem: String,
     /// Commands are in backticks.
     pub fix: String,
+    /// The code for `problem`.
+    #[serde(skip_serializing_if = "crate::types::is_default")]
+    pub cause: crate::failure::PathCause,
+    /// The service without a link. Empty for other problems.
+    #[serde(skip_serializing_if = "crate::types::is_default")]
+    pub service: String,
 }
 
 /// A gateway and its backends.

@@ -171,6 +171,9 @@ pub struct ReplicationProblem {
     pub message: String,
     /// The remedy. Commands are in backticks.
     pub fix: String,
+    /// The datacenter that disagrees about the primary. Empty for other problems.
+    #[serde(skip_serializing_if = "crate::types::is_default")]
+    pub conflicting_datacenter: String,
 }
 
 /// The effect of following the primary.

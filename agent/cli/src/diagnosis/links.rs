@@ -38,6 +38,7 @@ pub(crate) fn unusable_link_finding(
 }
 
 fn link_advice(gateway: &str, problem: &ConnectionFailure) -> String {
+    // COMPAT: the wording of an ACL denial is part of Consul's API.
     if !problem.error.contains("lacks permission") {
         let command = read_command(TERMINATING_GATEWAY, gateway);
         return format!("correct this on the gateway's host or in its entry: {command}");

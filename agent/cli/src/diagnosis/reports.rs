@@ -4,6 +4,7 @@ use futures_util::future::join_all;
 use lictor_api::{
     SpiffeId,
     client::{Client, escape},
+    failure::{Class, FailureCause, LINK_UNUSABLE},
     mesh::{ENVOY_VERSION_PREFIX, is_config_problem},
     names::fold,
     types::health::{CheckServiceNode, CheckStatus},
@@ -59,6 +60,9 @@ pub(crate) struct ConnectionFailure {
     pub(crate) identity: String,
     pub(crate) result: String,
     pub(crate) error: String,
+    pub(crate) cause: FailureCause,
+    /// The TLS server name for which a gateway has no route, or empty.
+    pub(crate) server_name: String,
 }
 
 impl ConnectionFailure {
@@ -73,17 +77,30 @@ impl ConnectionFailure {
         name.is_some_and(|name| name.eq_ignore_ascii_case(service))
     }
 
-    /// Returns whether a mesh gateway has refused a server name of `service`. Such a failure has
-    /// the name only in its message.
+    /// Returns whether a mesh gateway has refused a server name of `service`.
     pub(crate) fn is_missing_route_to(&self, service: &str) -> bool {
-        let has_name = |before| self.error.contains(&format!("{before}{}.default.", fold(service)));
-        self.result == "no_route" && (has_name('"') || has_name('.'))
+        let name = match self.server_name.as_str() {
+            // COMPAT: older gateways only quote the name in the message.
+            "" => self.error.split('"').nth(1).unwrap_or_default(),
+            name => name,
+        };
+        self.result == Class::NoRoute.as_str()
+            && format!(".{name}").contains(&format!(".{}.default.", fold(service)))
+    }
+
+    /// For an ext-authz denial, returns whether the service gave no decision.
+    pub(crate) fn is_authorizer_failure(&self) -> bool {
+        match self.cause {
+            // COMPAT: older sidecars and servers report no cause.
+            FailureCause::Unknown => !self.error.starts_with("denied by"),
+            cause => cause == FailureCause::AuthorizerFailed,
+        }
     }
 
     /// Returns whether a terminating gateway cannot serve `self.service` at all. The gateway reports
     /// this until it is fixed, so its age does not matter.
     pub(crate) fn is_unusable_link(&self) -> bool {
-        self.result == "link_unusable"
+        self.result == LINK_UNUSABLE
     }
 
     fn is_config_problem(&self) -> bool {
@@ -126,4 +143,32 @@ async fn fetch_report(client: &Client, proxy: &CheckServiceNode) -> Option<Proxy
         is_envoy: report.version.starts_with(ENVOY_VERSION_PREFIX),
         failures: failures.filter(|failure| !failure.is_config_problem()).collect(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn cause_takes_precedence_over_the_message() {
+        for (cause, error, is_failure) in [
+            ("authorizer_denied", "reworded", false),
+            ("authorizer_failed", "denied by default", true),
+            ("", "denied by the ext-authz service", false),
+            ("", "the ext-authz service failed", true),
+        ] {
+            let body = json!({"Time": "", "Cause": cause, "Error": error});
+            let reported: ReportedFailure = from_value(body).unwrap();
+            assert_eq!(reported.failure.is_authorizer_failure(), is_failure, "{error}");
+        }
+    }
+
+    #[test]
+    fn missing_route_is_found_without_a_message() {
+        let body = json!({"Result": "no_route", "ServerName": "db.default.dc1.internal.x"});
+        let failure: ConnectionFailure = from_value(body).unwrap();
+        assert!(failure.is_missing_route_to("db") && !failure.is_missing_route_to("b"));
+    }
 }

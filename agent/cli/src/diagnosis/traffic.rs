@@ -5,6 +5,7 @@ use std::time::Duration;
 use http::StatusCode;
 use lictor_api::{
     client::Client,
+    failure::Class,
     traffic::{ABANDONED_REASON, MAX_ROUND_REUSE},
     types::{
         proxy_problem::{ProxyProblem, ProxyProblemCode},
@@ -165,24 +166,28 @@ pub(crate) fn is_application_error(reason: &str) -> bool {
 }
 
 fn describe_reason(row: &TrafficRow, reason: &str) -> String {
-    let meaning = match reason {
-        "connect_failed" | "dial_failed" if row.is_outside_mesh => "the endpoint is unreachable",
-        "connect_failed" if !row.gateway.is_empty() => {
+    let meaning = match Class::parse(reason) {
+        Some(Class::ConnectFailed | Class::DialFailed) if row.is_outside_mesh => {
+            "the endpoint is unreachable"
+        }
+        Some(Class::ConnectFailed) if !row.gateway.is_empty() => {
             "a gateway is unreachable or refuses the connection"
         }
-        "dial_failed" if !row.gateway.is_empty() => {
+        Some(Class::DialFailed) if !row.gateway.is_empty() => {
             "the destination's gateway or sidecar cannot reach the application"
         }
-        "jwt_refused" => "a required JWT is missing or invalid",
-        "external_denied" => "the ext-authz service denied the call or failed",
-        ABANDONED_REASON => "the caller gave up before any response",
-        "no_endpoints" => "no healthy instance",
-        "no_route" => "no route of the gateway matches",
-        "invalid_route" => "the gateway cannot serve the route",
-        "connect_failed" => "the destination's sidecar is unreachable",
-        "handshake_failed" | "identity_refused" => "mTLS failed",
-        "dial_failed" => "the destination's proxy cannot reach its application or service",
-        "upstream_reset" => "the destination sent no valid response",
+        Some(Class::JwtRefused) => "a required JWT is missing or invalid",
+        Some(Class::ExternalDenied) => "the ext-authz service denied the call or failed",
+        None if reason == ABANDONED_REASON => "the caller gave up before any response",
+        Some(Class::NoEndpoints) => "no healthy instance",
+        Some(Class::NoRoute) => "no route of the gateway matches",
+        Some(Class::InvalidRoute) => "the gateway cannot serve the route",
+        Some(Class::ConnectFailed) => "the destination's sidecar is unreachable",
+        Some(Class::HandshakeFailed | Class::IdentityRefused) => "mTLS failed",
+        Some(Class::DialFailed) => {
+            "the destination's proxy cannot reach its application or service"
+        }
+        Some(Class::UpstreamReset) => "the destination sent no valid response",
         _ if is_application_error(reason) => "an error response of the application",
         _ => return reason.to_owned(),
     };

@@ -50,9 +50,9 @@ pub(super) fn findings(facts: &DoctorFacts, has_leader: bool) -> Vec<Finding> {
     let has_expired = intermediate.as_ref().is_some_and(|validity| validity.end <= facts.now);
     let finding = intermediate.and_then(|it| intermediate_finding(&it, diagnosis, facts.now));
     findings.extend(finding.filter(|it| it.verdict == Verdict::Ok || !is_from_primary));
-    let repeats_expiry = |it: &Finding| has_expired && it.text.contains("intermediate");
+    let repeats_expiry = has_expired && diagnosis.is_some_and(|it| it.lacks_intermediate);
     let signing = diagnosis.and_then(|it| signing_finding(it, follower.is_some()));
-    findings.extend(signing.filter(|it| !repeats_expiry(it)));
+    findings.extend(signing.filter(|_| !repeats_expiry));
     findings
 }
 

@@ -48,7 +48,7 @@ pub(super) fn findings(
             let problems =
                 visible(gateways).map(|it| it.path_problems.as_slice()).unwrap_or_default();
             let mut findings = unapplied_findings(entries.iter().filter(|entry| {
-                !problems.iter().any(|it| repeats_missing_link(entry, &it.problem))
+                !problems.iter().any(|it| repeats_missing_link(entry, it.cause, &it.service))
             }));
             if *unchecked > 0 {
                 findings.push(incomplete(format!(

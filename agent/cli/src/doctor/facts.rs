@@ -2,14 +2,17 @@
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use lictor_api::types::{
-    agent::Member,
-    config_entry::unapplied::Report,
-    connect::CaRootList,
-    gateway::GatewayReport,
-    operator::{OperatorHealth, ServerHealth},
-    rebuild::RebuildStatus,
-    traffic::{EmptyTarget, TrafficSummary},
+use lictor_api::{
+    failure::JoinCause,
+    types::{
+        agent::Member,
+        config_entry::unapplied::Report,
+        connect::CaRootList,
+        gateway::GatewayReport,
+        operator::{OperatorHealth, ServerHealth},
+        rebuild::RebuildStatus,
+        traffic::{EmptyTarget, TrafficSummary},
+    },
 };
 use serde::Deserialize;
 
@@ -141,11 +144,15 @@ pub(super) struct Diagnosis {
     pub(super) certificates: BTreeMap<String, i64>,
     /// The error that prevents this server from signing mesh certificates.
     pub(super) authority: Option<String>,
+    /// Whether `authority` is about a missing or expired intermediate CA.
+    pub(super) lacks_intermediate: bool,
     /// The error from this server's last contact with Vault, if Vault is the CA provider.
     pub(super) vault: Option<String>,
     /// The error from the last join attempt, for each gossip pool (LAN or WAN) in which the agent
     /// has not found another member.
     pub(super) joining: BTreeMap<String, String>,
+    /// The code for each error in `joining`. Older agents omit it.
+    pub(super) join_causes: BTreeMap<String, JoinCause>,
     /// Servers in the WAN pool that belong to another cluster with the same datacenter name.
     pub(super) namesakes: Vec<String>,
     /// The error with which the servers rejected some of the agent's registrations.

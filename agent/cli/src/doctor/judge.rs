@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use lictor_api::{
     contract::{K8S_CHECK_TYPE, ROLE_SERVER, SIDECAR_PROXY_SUFFIX, TAG_ROLE},
+    failure::JoinCause,
     types::agent::Member,
 };
 
@@ -49,26 +50,36 @@ const CHECK_LOG_ADVICE: &str = "check the agent's log (journalctl -u consul) for
 const RAISE_REPLICAS_ADVICE: &str = "if the chart value server.replicas was lowered, for example \
                                      by helm rollback, raise it to its previous value again; \
                                      otherwise find out why the other servers are not running";
-/// Advice for join errors that the agent's own configuration causes. Each element pairs a substring
-/// of the error with its advice.
-const JOIN_ERROR_ADVICE: [(&str, &str); 5] = [
+/// Advice for join errors that the agent's own configuration causes.
+const JOIN_ERROR_ADVICE: [(JoinCause, &str); 5] = [
     (
-        "does not speak encrypted",
+        JoinCause::UnencryptedPeer,
         "check that retry_join uses the gossip port (8301, or 8302 for the WAN) and that all \
          agents have the same key (encrypt); HashiCorp Consul agents cannot be joined",
     ),
     (
-        "encrypted",
+        JoinCause::GossipKey,
         "use the same key on all agents; if this agent missed a lictor keyring rotation, set \
          encrypt to the new key and remove serf/local.keyring from its data_dir",
     ),
-    ("is of datacenter", "set datacenter to match, or join that datacenter with retry_join_wan"),
-    ("is used by", "change node_name on one of the two agents"),
     (
-        "auto-join",
+        JoinCause::OtherDatacenter,
+        "set datacenter to match, or join that datacenter with retry_join_wan",
+    ),
+    (JoinCause::NameInUse, "change node_name on one of the two agents"),
+    (
+        JoinCause::AutoJoin,
         "check the provider= entry, the agent's cloud credentials and its access to the cloud \
          API; see docs/vms/auto-join.md",
     ),
+];
+/// COMPAT: older agents report only a message, and the cause decides the verdict without a leader.
+const OLDER_JOIN_ERRORS: [(&str, JoinCause); 5] = [
+    ("does not speak encrypted", JoinCause::UnencryptedPeer),
+    ("encrypted", JoinCause::GossipKey),
+    ("is of datacenter", JoinCause::OtherDatacenter),
+    ("is used by", JoinCause::NameInUse),
+    ("auto-join", JoinCause::AutoJoin),
 ];
 /// Advice for all other join errors.
 const JOIN_ADDRESS_ADVICE: &str = "list running agents with their gossip port in retry_join (8301) \
@@ -186,20 +197,24 @@ fn join_error_findings(facts: &DoctorFacts, verdict: Verdict, fallback: &str) ->
     let findings = errors.map(|(pool, reason)| {
         let text =
             format!("the agent failed to join another server ({pool}): {}", one_line(reason));
-        Finding::new(verdict, "joining", text, join_error_advice(reason).unwrap_or(fallback))
+        Finding::new(verdict, "joining", text, join_error_advice(facts, pool).unwrap_or(fallback))
     });
     findings.collect()
 }
 
-fn join_error_advice(reason: &str) -> Option<&'static str> {
-    JOIN_ERROR_ADVICE.iter().find(|(words, _)| reason.contains(words)).map(|it| it.1)
+fn join_error_advice(facts: &DoctorFacts, pool: &str) -> Option<&'static str> {
+    let diagnosis = &facts.own.as_ref().ok()?.diagnosis;
+    let cause = diagnosis.join_causes.get(pool).copied().or_else(|| {
+        let message = diagnosis.joining.get(pool)?;
+        OLDER_JOIN_ERRORS.iter().find(|(words, _)| message.contains(words)).map(|it| it.1)
+    })?;
+    JOIN_ERROR_ADVICE.iter().find(|(known, _)| *known == cause).map(|it| it.1)
 }
 
 /// Returns whether the agent has known other servers, and its configuration does not prevent it
 /// from joining them. Meaningful only without a leader.
 fn has_lost_servers(facts: &DoctorFacts) -> bool {
-    let join_error = facts.own.as_ref().ok().and_then(|own| own.diagnosis.joining.get("LAN"));
-    let is_misconfigured = join_error.is_some_and(|reason| join_error_advice(reason).is_some());
+    let is_misconfigured = join_error_advice(facts, "LAN").is_some();
     let has_known_servers = voter_count(facts) > 1 || !failed_servers(facts).is_empty();
     has_known_servers && !is_misconfigured && pending_bootstrap_finding(facts).is_none()
 }

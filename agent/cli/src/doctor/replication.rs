@@ -119,11 +119,11 @@ fn unchecked_finding(other: &OtherReport) -> Finding {
     Finding::new(Verdict::Warning, REPLICATION, text, mend)
 }
 
-/// `conflicts` holds the [`conflict_key`] of each conflict that is already reported.
+/// `conflicts` holds the pairs of datacenters whose conflict is already listed. Both report it.
 fn problem_findings<'a>(
     report: &'a ReplicationReport,
     is_remote: bool,
-    conflicts: &mut BTreeSet<Vec<&'a str>>,
+    conflicts: &mut BTreeSet<(&'a str, &'a str)>,
 ) -> Vec<Finding> {
     if report.problems.is_empty() && report.role == DatacenterRole::Waiting {
         let mend = format!("if this persists, run {STATUS_COMMAND}");
@@ -132,8 +132,9 @@ fn problem_findings<'a>(
     let (name, mut findings) = (&report.datacenter, Vec::new());
     for problem in &report.problems {
         let (mut text, mut mend) = (problem.message.clone(), problem.fix.clone());
-        if let Some(key) = conflict_key(&problem.message) {
-            if !conflicts.insert(key) {
+        let (own, other) = (name.as_str(), problem.conflicting_datacenter.as_str());
+        if !other.is_empty() {
+            if !conflicts.insert((own.min(other), own.max(other))) {
                 continue;
             }
         } else if is_remote {
@@ -150,18 +151,6 @@ fn problem_findings<'a>(
         findings.push(Finding::new(verdict, REPLICATION, text, mend));
     }
     findings
-}
-
-/// Identifies a disagreement about the primary. Both datacenters report it with the same words, in
-/// a different order.
-fn conflict_key(message: &str) -> Option<Vec<&str>> {
-    let is_conflict =
-        message.contains("both claim to be the primary") || message.starts_with("the primary of ");
-    is_conflict.then(|| {
-        let mut words = Vec::from_iter(message.split([' ', ',']));
-        words.sort_unstable();
-        words
-    })
 }
 
 fn describe_state(report: &ReplicationReport) -> String {
@@ -232,6 +221,7 @@ mod tests {
             is_error,
             message: message.to_owned(),
             fix: "fix it".to_owned(),
+            ..Default::default()
         };
         let mut own = report("dc1", DatacenterRole::Primary);
         own.problems.push(problem(false, "two primaries"));
@@ -248,7 +238,8 @@ mod tests {
 
     fn with_warning(name: &str, message: &str, fix: &str) -> ReplicationReport {
         let (message, fix) = (message.to_owned(), fix.to_owned());
-        let problems = vec![ReplicationProblem { is_error: false, message, fix }];
+        let problems =
+            vec![ReplicationProblem { is_error: false, message, fix, ..Default::default() }];
         ReplicationReport { problems, ..report(name, DatacenterRole::Primary) }
     }
 
@@ -261,8 +252,10 @@ mod tests {
 
     #[test]
     fn conflict_is_reported_once() {
-        let own = with_warning("dc1", "dc1 and dc2 both claim to be the primary", "fix it");
-        let other = with_warning("dc2", "dc2 and dc1 both claim to be the primary", "fix it");
+        let mut own = with_warning("dc1", "dc1 and dc2 both claim to be the primary", "fix it");
+        let mut other = with_warning("dc2", "reworded", "fix it");
+        own.problems[0].conflicting_datacenter = "dc2".to_owned();
+        other.problems[0].conflicting_datacenter = "dc1".to_owned();
         let expected = ["Warning dc1 and dc2 both claim to be the primary -> fix it"];
         assert_eq!(judge(own, vec![Some(other)]), expected);
     }

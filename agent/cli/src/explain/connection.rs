@@ -2,7 +2,7 @@
 
 use lictor_api::{
     SpiffeId,
-    mesh::FAILED_OVER,
+    failure::Class,
     types::{connect::CaRootList, health::CheckServiceNode},
 };
 
@@ -225,15 +225,17 @@ fn failure_finding(failure: &ConnectionFailure, now: i64) -> Finding {
     };
     let (ago, error) = (format_duration(seconds), one_line(error));
     // A sidecar reports unsupported upstreams before any connection is attempted.
-    let what = if result == "unsupported" { "an upstream" } else { "a connection" };
-    let text = match result.as_str() {
-        FAILED_OVER => format!("{ago} ago a proxy of the source failed over: {error}"),
+    let what = if result == Class::Unsupported.as_str() { "an upstream" } else { "a connection" };
+    let text = match Class::parse(result) {
+        Some(Class::FailedOver) => format!("{ago} ago a proxy of the source failed over: {error}"),
         _ => format!("{ago} ago {what}{peer} failed: {result}: {error}"),
     };
-    let mend = match result.as_str() {
-        "dial_failed" => "start the application there, or correct its port",
-        FAILED_OVER => "run lictor doctor, which names the proxy",
-        "unsupported" => "correct that upstream, or the permissions of the sidecar's token",
+    let mend = match Class::parse(result) {
+        Some(Class::DialFailed) => "start the application there, or correct its port",
+        Some(Class::FailedOver) => "run lictor doctor, which names the proxy",
+        Some(Class::Unsupported) => {
+            "correct that upstream, or the permissions of the sidecar's token"
+        }
         _ => "check that sidecar's log",
     };
     Finding::new(verdict, "last failure", text, mend)

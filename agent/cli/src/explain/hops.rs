@@ -1,8 +1,11 @@
 //! The steps of `lictor explain` for the mesh gateways and terminating gateways before a target.
 
-use lictor_api::types::{
-    catalog::ServiceKind,
-    explain::{ExplainedTarget, ExternalEndpoints, GatewayHop},
+use lictor_api::{
+    failure::{Class, PathCause},
+    types::{
+        catalog::ServiceKind,
+        explain::{ExplainedTarget, ExternalEndpoints, GatewayHop},
+    },
 };
 
 use super::{
@@ -116,8 +119,12 @@ fn health_finding(
     examined: Option<&HopFacts>,
 ) -> Option<Finding> {
     let gateway = describe_hop(hop);
-    let is_in_problem =
-        hop.healthy_instances == Some(0) && target.problem.contains(gateway_label(hop.kind, false));
+    let is_in_problem = hop.healthy_instances == Some(0)
+        && matches!(
+            (target.cause, hop.kind),
+            (PathCause::NoMeshGateway, ServiceKind::MeshGateway)
+                | (PathCause::NoTerminatingGateway, ServiceKind::TerminatingGateway)
+        );
     let text = match hop.healthy_instances {
         None => {
             let missing = FetchError::Permission("'node:read' on every node".to_owned());
@@ -186,11 +193,11 @@ pub(super) fn newest_failure<'a>(
         let is_on_path = failure.service.eq_ignore_ascii_case(&target.service)
             || is_mesh && hop.datacenter.is_empty() && failure.service == REMOTE_GATEWAYS
             || is_mesh && failure.is_missing_route_to(&target.service);
-        let is_shared = failure.identity.is_empty() || failure.result == "dial_failed";
+        let is_shared = failure.identity.is_empty() || failure.result == Class::DialFailed.as_str();
         // The intention step shows whether a denial still applies.
         is_on_path
             && (is_shared || failure.is_from(&facts.source.name))
-            && failure.result != "denied"
+            && failure.result != Class::Denied.as_str()
             && !failure.is_unusable_link()
             && facts.now - failure.timestamp_seconds < RECENT_FAILURE_SECONDS
     };
@@ -216,26 +223,26 @@ fn failure_finding(
 
 pub(super) fn failure_advice(hop: &GatewayHop, failure: &ConnectionFailure) -> &'static str {
     let is_mesh = hop.kind == ServiceKind::MeshGateway;
-    match failure.result.as_str() {
+    match Class::parse(&failure.result) {
         _ if is_mesh && failure.service == REMOTE_GATEWAYS => {
             "check the WAN address (-wan-address) of the other datacenter's mesh gateways, and \
              that this gateway reaches it"
         }
-        "no_route" | "no_endpoints" if is_mesh => {
+        Some(Class::NoRoute | Class::NoEndpoints) if is_mesh => {
             "if the service has a healthy instance, give the gateway's token 'service:read' on it \
              and 'node:read' on its nodes"
         }
         _ if is_mesh => "check the gateway's log, and that it reaches the next gateway or sidecar",
-        "dial_failed" if hop.uses_tls == Some(false) => {
+        Some(Class::DialFailed) if hop.uses_tls == Some(false) => {
             "check that the gateway reaches the service"
         }
-        "dial_failed" => {
+        Some(Class::DialFailed) => {
             "check that the gateway reaches the service, and the TLS settings in its entry"
         }
-        "too_many_connections" => {
+        Some(Class::TooMany) => {
             "raise the limit that the gateway reports, or run more instances of the gateway"
         }
-        "revoked" => {
+        Some(Class::Revoked) => {
             "connect again; the gateway closes connections after a change of links, intentions or \
              root CAs"
         }

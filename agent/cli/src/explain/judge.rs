@@ -112,7 +112,8 @@ fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
     }
     let unapplied = facts.unapplied.iter().filter(|entry| {
         affects_connection(entry, facts)
-            && !hops::own_targets(facts).any(|it| repeats_missing_link(entry, &it.problem))
+            && !hops::own_targets(facts)
+                .any(|it| repeats_missing_link(entry, it.cause, &it.service))
     });
     findings.extend(unapplied_findings(unapplied));
     findings.extend(remote::instance_findings(facts));

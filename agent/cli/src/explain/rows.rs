@@ -1,9 +1,12 @@
 //! Selects the traffic rows for `lictor explain`, and compares their failures with the current
 //! configuration.
 
-use lictor_api::types::{
-    explain::{ExplainedSplit, ExplainedTarget},
-    traffic::{CountedBy, TrafficRow, TrafficStatus},
+use lictor_api::{
+    failure::Class,
+    types::{
+        explain::{ExplainedSplit, ExplainedTarget},
+        traffic::{CountedBy, TrafficRow, TrafficStatus},
+    },
 };
 
 use super::{
@@ -17,8 +20,13 @@ use crate::diagnosis::traffic::dialed_service;
 pub(super) const SECOND_READ_DELAY_SECONDS: u64 = 2;
 
 /// The failures that concern a whole target, whatever the route of the call.
-const TARGET_FAILURES: [&str; 5] =
-    ["dial_failed", "connect_failed", "handshake_failed", "identity_refused", "external_failed"];
+const TARGET_FAILURES: [Class; 5] = [
+    Class::DialFailed,
+    Class::ConnectFailed,
+    Class::HandshakeFailed,
+    Class::IdentityRefused,
+    Class::ExternalFailed,
+];
 
 /// What failed calls mean under the current configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +94,9 @@ fn is_target_down(facts: &ExplainFacts, row: &TrafficRow) -> bool {
             && other.seconds_since_success.is_some_and(|age| Some(age) < row.seconds_since_failure)
     };
     row.has_last_call_failed
-        && failure.is_some_and(|failure| TARGET_FAILURES.contains(&failure.reason.as_str()))
+        && failure
+            .and_then(|failure| Class::parse(&failure.reason))
+            .is_some_and(|class| TARGET_FAILURES.contains(&class))
         && !facts.traffic_rows().iter().any(has_later_success)
 }
 
@@ -120,10 +130,10 @@ pub(super) fn relevance(facts: &ExplainFacts, row: &TrafficRow, reason: &str) ->
     }
     let split = serving_split(facts, row);
     let allowed = split.and_then(|split| split.decision.as_ref()).filter(|it| it.allowed);
-    match reason {
-        "no_endpoints" if has_healthy_instance(facts, row, split) => Relevance::Outdated,
-        "denied" => denial_relevance(facts, row, split),
-        "jwt_refused"
+    match Class::parse(reason) {
+        Some(Class::NoEndpoints) if has_healthy_instance(facts, row, split) => Relevance::Outdated,
+        Some(Class::Denied) => denial_relevance(facts, row, split),
+        Some(Class::JwtRefused)
             if facts.has_request && allowed.is_some_and(|it| it.jwt_providers.is_empty()) =>
         {
             Relevance::SomeRequests

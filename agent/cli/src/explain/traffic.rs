@@ -5,6 +5,7 @@ mod advice;
 use std::cmp::Reverse;
 
 use lictor_api::{
+    failure::Class,
     traffic::ABANDONED_REASON,
     types::traffic::{
         CountedBy, FailureCount, SilentProxy, TrafficRow, TrafficStatus, TrafficSummary,
@@ -162,14 +163,25 @@ fn other_callers_finding(facts: &ExplainFacts) -> Option<Finding> {
 /// Returns `None` if the most common failure of `row` says nothing about other callers. It is only
 /// a warning if the caller's network or request could be the cause.
 fn shared_failure_verdict(facts: &ExplainFacts, row: &TrafficRow) -> Option<Verdict> {
-    match row.recent.failures.first()?.reason.as_str() {
-        "dial_failed" | "upstream_reset" | "external_failed" => Some(Verdict::Broken),
-        "denied" | "external_denied" if is_authorizer_down(facts, row) => Some(Verdict::Broken),
+    let reason = row.recent.failures.first()?.reason.as_str();
+    match Class::parse(reason) {
+        Some(Class::DialFailed | Class::UpstreamReset | Class::ExternalFailed) => {
+            Some(Verdict::Broken)
+        }
+        Some(Class::Denied | Class::ExternalDenied) if is_authorizer_down(facts, row) => {
+            Some(Verdict::Broken)
+        }
         // Envoy denies a TCP caller in the handshake.
-        "handshake_failed" if has_envoy_destination(facts, row) => None,
-        "external_denied" | "connect_failed" | "handshake_failed" | "request_timeout"
-        | ABANDONED_REASON => Some(Verdict::Warning),
-        reason => is_application_error(reason).then_some(Verdict::Warning),
+        Some(Class::HandshakeFailed) if has_envoy_destination(facts, row) => None,
+        Some(
+            Class::ExternalDenied
+            | Class::ConnectFailed
+            | Class::HandshakeFailed
+            | Class::RequestTimeout,
+        ) => Some(Verdict::Warning),
+        _ => {
+            (reason == ABANDONED_REASON || is_application_error(reason)).then_some(Verdict::Warning)
+        }
     }
 }
 

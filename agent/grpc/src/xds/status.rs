@@ -164,6 +164,7 @@ impl StatusReporter {
             identity: String::new(),
             result: problem.result.to_owned(),
             error: problem.message.clone(),
+            ..Default::default()
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use http::request::Parts;
 use lictor_api::{
+    failure::Class,
     mesh::v1,
     types::{
         config_entry::JwtProvider,
@@ -13,7 +14,7 @@ use lictor_rules::NormalizationError;
 
 use super::conditions::describe_conditions;
 use crate::intention::{
-    IntentionRef, RequestDecision, compile_request_rules, decide_request, find_deciding_intention,
+    IntentionRef, RequestDecision, compile_request_rules, decide_request, find_enforced_intention,
 };
 
 /// Maximum number of permissions that a summary lists.
@@ -39,7 +40,7 @@ pub fn explain_decision(
     traffic: Traffic<'_>,
 ) -> IntentionDecision {
     let entries = &state.config_entries;
-    let intention = find_deciding_intention(entries, source, destination);
+    let intention = find_enforced_intention(state, source, destination);
     let rules = intention.and_then(|intention| compile_request_rules(intention, default_allow));
     let rules = rules.map(|compiled| compiled.map(|(rules, _)| rules));
     let mut decision = IntentionDecision {
@@ -68,7 +69,7 @@ pub fn explain_decision(
         }
     }
     if !decision.allowed && decision.reason.is_empty() {
-        "denied".clone_into(&mut decision.reason);
+        Class::Denied.as_str().clone_into(&mut decision.reason);
     }
     decision
 }
@@ -146,7 +147,7 @@ fn apply_jwt_requirements(
         } else {
             clauses.push(format!("a JWT from {listed} is required, but no such provider exists"));
             (decision.allowed, decision.depends_on_request) = (false, false);
-            "jwt_refused".clone_into(&mut decision.reason);
+            Class::JwtRefused.as_str().clone_into(&mut decision.reason);
         }
         decision.jwt_providers.push(names);
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use lictor_api::{
     ServiceName,
+    failure::Class,
     mesh::v1,
     names::fold,
     types::{
@@ -163,7 +164,7 @@ impl<'a> GatewayView<'a> {
         let exists = |name: &String| self.state.config_entries.find::<JwtProvider>(name).is_some();
         let redirect = unconditional_redirect(listener).or(route.redirect.as_ref());
         let refusal = if !jwt_providers.iter().all(|names| names.iter().any(exists)) {
-            "jwt_refused"
+            Class::JwtRefused.as_str()
         } else if redirect.is_none() && route.splits.iter().all(|split| split.weight == 0) {
             INVALID_ROUTE_REASON
         } else {

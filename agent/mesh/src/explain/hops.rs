@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use lictor_api::{
     contract::{META_POD_UID, SERF_CHECK_ID},
+    failure::PathCause,
     names::{fold, join_host_port, prefix},
     spiffe::is_service_name,
     types::{
@@ -86,6 +87,7 @@ impl<'a> PathFinder<'a> {
                 fix: "remove Tags, NodeMeta, ServiceMeta, OnlyPassing and IgnoreCheckIDs from the \
                       query, or use a subset of a service-resolver"
                     .to_owned(),
+                ..Default::default()
             });
         }
         if mode == MeshGatewayMode::Local {
@@ -107,7 +109,11 @@ impl<'a> PathFinder<'a> {
         let datacenter = remote.unwrap_or(self.catalogs.datacenter);
         if let Some(problem) = remote.and_then(|it| self.catalogs.unavailability(it, ALL_SERVICES))
         {
-            let problem = PathProblem { problem: problem.describe(datacenter), fix: problem.fix() };
+            let problem = PathProblem {
+                problem: problem.describe(datacenter),
+                fix: problem.fix(),
+                ..Default::default()
+            };
             path.problem.get_or_insert(problem);
             return;
         }
@@ -117,11 +123,13 @@ impl<'a> PathFinder<'a> {
             let name = gateways.first().map_or("mesh-gateway", |gateway| gateway.name);
             path.problem.get_or_insert(PathProblem {
                 problem: format!("datacenter {datacenter:?} has no healthy mesh gateway"),
+                cause: PathCause::NoMeshGateway,
                 fix: format!(
                     "run `{}` in {datacenter:?}, or set MeshGateway.Mode to \"none\" if the \
                      sidecars can reach each other directly",
                     start_command("mesh", name)
                 ),
+                ..Default::default()
             });
         }
         let hops = self.visible_hops(path, &gateways, ServiceKind::MeshGateway, remote);
@@ -163,7 +171,9 @@ impl<'a> PathFinder<'a> {
             }
             false => "give it a sidecar, or add it to Services in a terminating-gateway entry",
         };
-        Some(PathProblem { problem, fix: fix.to_owned() })
+        let cause =
+            if has_destination { PathCause::UnlinkedDestination } else { PathCause::Unknown };
+        Some(PathProblem { problem, fix: fix.to_owned(), cause, service: service.to_owned() })
     }
 
     pub(super) fn may_read(self, service: &str) -> bool {
@@ -225,6 +235,7 @@ impl<'a> PathFinder<'a> {
                 "correct the filter in the service-resolver entry, or register a healthy instance \
                   that matches it"
                     .to_owned(),
+            ..Default::default()
         })
     }
 
@@ -289,11 +300,13 @@ fn unreachable_link(target: &ResolvedTarget, gateways: &[Gateway<'_>]) -> PathPr
     if gateways.iter().all(|gateway| gateway.healthy.is_empty()) {
         let name = gateways.first().map_or("", |gateway| gateway.name);
         return PathProblem {
+            cause: PathCause::NoTerminatingGateway,
             problem: format!("no terminating gateway of {service:?} has a healthy instance"),
             fix: format!(
                 "fix the gateway's health check, or run `{}`",
                 start_command("terminating", name)
             ),
+            ..Default::default()
         };
     }
     let scope = if target.subset.is_empty() { "" } else { " in this subset" };
@@ -302,6 +315,7 @@ fn unreachable_link(target: &ResolvedTarget, gateways: &[Gateway<'_>]) -> PathPr
         fix: "fix the health check of an instance, register one with PUT /v1/catalog/register, or \
               set Destination in its service-defaults"
             .to_owned(),
+        ..Default::default()
     }
 }
 

@@ -153,9 +153,14 @@ fn missing_mesh_gateway(
 ) -> Option<PathProblem> {
     let mut path = GatewayPath::default();
     finder.add_mesh_gateways(&mut path, remote);
-    let PathProblem { problem, fix } =
+    let PathProblem { problem, fix, cause, .. } =
         path.problem.filter(|_| !path.is_hidden && finder.sees_all_nodes())?;
-    Some(PathProblem { problem: format!("{example}, but {problem}"), fix })
+    Some(PathProblem {
+        problem: format!("{example}, but {problem}"),
+        fix,
+        cause,
+        ..Default::default()
+    })
 }
 
 /// Returns the linked destinations that registered proxies may call locally, in lower case.
@@ -214,5 +219,6 @@ fn stopped_gateway(
             "if it should run in this datacenter: `{}`",
             start_command("terminating", name)
         ),
+        ..Default::default()
     })
 }

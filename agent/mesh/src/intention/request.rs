@@ -8,7 +8,7 @@ use lictor_api::{
 use lictor_core::state::State;
 use lictor_rules::{InvalidRule, NormalizationError, Permissions, normalize_request};
 
-use super::{find_deciding_intention, row::IntentionRef};
+use super::{find_enforced_intention, row::IntentionRef};
 use crate::normalization::request_normalization;
 
 /// The authorization decision for an HTTP request.
@@ -39,7 +39,7 @@ pub fn decide_request(
     if let Err(rejection) = normalize_request(request, &settings) {
         return RequestDecision { rejection: Some(rejection), ..RequestDecision::default() };
     }
-    let intention = find_deciding_intention(entries, source, destination);
+    let intention = find_enforced_intention(state, source, destination);
     let compiled = intention.and_then(|intention| compile_request_rules(intention, default_allow));
     let Some(Ok((rules, permissions))) = compiled else {
         let allow = intention.map_or(default_allow, IntentionRef::allows);

@@ -1,8 +1,11 @@
 //! Warnings about stored config entries that sidecars cannot apply in full.
 
-use lictor_api::types::config_entry::{
-    ConfigEntry, MESH, MeshConfig, ServiceDefaults, ServiceResolver, TERMINATING_GATEWAY,
-    unapplied::UnappliedEntry,
+use lictor_api::{
+    failure::UnappliedCause,
+    types::config_entry::{
+        ConfigEntry, MESH, MeshConfig, ServiceDefaults, ServiceResolver, TERMINATING_GATEWAY,
+        unapplied::UnappliedEntry,
+    },
 };
 use lictor_core::state::{ConfigEntries, catalog::links::ALL_SERVICES};
 
@@ -12,15 +15,18 @@ use crate::chain;
 /// `entries`. Returns `None` if all settings apply.
 pub fn unapplied_settings(entries: &ConfigEntries, entry: &ConfigEntry) -> Option<UnappliedEntry> {
     let unapplied = entry.unapplied();
-    let warning = match entry {
-        ConfigEntry::ServiceDefaults(defaults) => unlinked_destination(entries, defaults),
-        ConfigEntry::ServiceResolver(resolver) => hashing_without_http(entries, resolver),
-        _ => None,
+    let (warning, cause) = match entry {
+        ConfigEntry::ServiceDefaults(defaults) => {
+            (unlinked_destination(entries, defaults), UnappliedCause::UnlinkedDestination)
+        }
+        ConfigEntry::ServiceResolver(resolver) => {
+            (hashing_without_http(entries, resolver), UnappliedCause::Unknown)
+        }
+        _ => return unapplied,
     };
-    match warning {
-        Some(warning) => Some(append_warning(entry, unapplied, &warning)),
-        None => unapplied,
-    }
+    let Some(warning) = warning else { return unapplied };
+    let cause = if unapplied.is_none() { cause } else { UnappliedCause::Unknown };
+    Some(UnappliedEntry { cause, ..append_warning(entry, unapplied, &warning) })
 }
 
 fn unlinked_destination(entries: &ConfigEntries, defaults: &ServiceDefaults) -> Option<String> {
@@ -57,12 +63,17 @@ pub(super) fn append_warning(
     warning: &str,
 ) -> UnappliedEntry {
     match unapplied {
-        Some(known) => UnappliedEntry { warning: format!("{}; {warning}", known.warning), ..known },
+        Some(known) => UnappliedEntry {
+            warning: format!("{}; {warning}", known.warning),
+            cause: UnappliedCause::Unknown,
+            ..known
+        },
         None => UnappliedEntry {
             kind: entry.kind().to_owned(),
             name: entry.name().to_owned(),
             partial: true,
             warning: warning.to_owned(),
+            cause: UnappliedCause::Unknown,
         },
     }
 }

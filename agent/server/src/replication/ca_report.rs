@@ -39,10 +39,16 @@ pub(super) fn problems(
             Some(_) => "the CA roots are not replicated, and the intermediate is not renewed",
             None => "this datacenter has no CA yet, so its sidecars get no certificates",
         };
-        ReplicationProblem { is_error: ca.is_none(), message: format!("{effect}: {message}"), fix }
+        ReplicationProblem {
+            is_error: ca.is_none(),
+            message: format!("{effect}: {message}"),
+            fix,
+            ..Default::default()
+        }
     }));
     let Some(ca) = ca else { return problems };
-    let warning = |message, fix| ReplicationProblem { is_error: false, message, fix };
+    let warning =
+        |message, fix| ReplicationProblem { is_error: false, message, fix, ..Default::default() };
     match (config.is_secondary_server(), ca.primary.is_some()) {
         (true, true) => problems.extend(expiry_problem(own, ca, now)),
         (true, false) => problems.push(warning(
@@ -62,6 +68,7 @@ pub(super) fn problems(
             fix: "create a root with `lictor connect ca set-config`, a new PrivateKey and \
                   ForceWithoutCrossSigning"
                 .to_owned(),
+            ..Default::default()
         }),
         (false, false) => problems.extend(held_root_problems(ca, unix_seconds(now))),
     }
@@ -86,21 +93,23 @@ fn expiry_problem(
         fix: "restore the connection to the primary and check the replication token; the leader \
               then renews the intermediate"
             .to_owned(),
+        ..Default::default()
     })
 }
 
 /// Reports the old roots that stay trusted only because a secondary has not rotated.
 fn held_root_problems(ca: &CertificateAuthority, now: u64) -> Vec<ReplicationProblem> {
     let old_roots = ca.roots.iter().enumerate().filter(|(_, root)| !root.active);
-    let problems = old_roots.filter_map(|(position, root)| {
-        let newer = &ca.roots[position + 1..];
-        let has_rotated = |datacenter: &&str| {
-            let mut holds = newer.iter().filter_map(|root| ca.root_holds.get(&root.id));
-            holds.any(|holds| holds.contains_key(*datacenter))
-        };
-        let behind: Vec<_> = ca.holders(&root.id, now).filter(|it| !has_rotated(it)).collect();
-        let (id, names) = (&root.id, behind.join(", "));
-        (!behind.is_empty()).then(|| ReplicationProblem {
+    let problems =
+        old_roots.filter_map(|(position, root)| {
+            let newer = &ca.roots[position + 1..];
+            let has_rotated = |datacenter: &&str| {
+                let mut holds = newer.iter().filter_map(|root| ca.root_holds.get(&root.id));
+                holds.any(|holds| holds.contains_key(*datacenter))
+            };
+            let behind: Vec<_> = ca.holders(&root.id, now).filter(|it| !has_rotated(it)).collect();
+            let (id, names) = (&root.id, behind.join(", "));
+            (!behind.is_empty()).then(|| ReplicationProblem {
             is_error: false,
             message: format!(
                 "the old root {id} stays trusted, because the rotation has not reached {names}"
@@ -108,9 +117,8 @@ fn held_root_problems(ca: &CertificateAuthority, now: u64) -> Vec<ReplicationPro
             fix: format!(
                 "run `lictor operator replication status` there; if the datacenter is gone, remove \
                  the root with `lictor connect ca remove-root -id {id}`"
-            ),
-        })
-    });
+            ), ..Default::default() })
+        });
     problems.collect()
 }
 

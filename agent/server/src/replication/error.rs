@@ -4,7 +4,7 @@ use lictor_api::{
     types::replication::{DETACH_COMMAND, FOLLOW_CA_COMMAND, FOLLOW_COMMAND},
     wire,
 };
-use lictor_cluster::primary::PrimaryError;
+use lictor_cluster::primary::{PrimaryError, PrimaryProblem};
 use lictor_transport::MAX_COMMAND_BYTES;
 
 use crate::{ServerError, ca::CaError};
@@ -62,6 +62,20 @@ pub enum ReplicationError {
 }
 
 impl ReplicationError {
+    /// Returns whether [`Self::fix`] suggests [`FOLLOW_COMMAND`].
+    pub(super) fn is_fixed_by_following(&self) -> bool {
+        match self {
+            Self::Primary(error) => matches!(
+                error.problem,
+                PrimaryProblem::Changed(_)
+                    | PrimaryProblem::Replaced { .. }
+                    | PrimaryProblem::LostWrites
+            ),
+            Self::OwnAclData => true,
+            _ => false,
+        }
+    }
+
     /// Returns the remedy, for an administrator of the secondary.
     pub fn fix(&self) -> String {
         match self {

@@ -52,6 +52,7 @@ pub(super) struct Failure {
     time: Timestamp,
     pub(super) message: String,
     pub(super) fix: String,
+    pub(super) is_fixed_by_following: bool,
 }
 
 /// Marks a task as running until it is dropped.
@@ -81,7 +82,12 @@ impl Tracker {
 
     /// Records a failed attempt. Returns the failure unless it repeats the previous one.
     pub(super) fn fail(&self, error: &ReplicationError) -> Option<Failure> {
-        let failure = Failure { time: Timestamp::now(), message: chain(error), fix: error.fix() };
+        let failure = Failure {
+            time: Timestamp::now(),
+            message: chain(error),
+            fix: error.fix(),
+            is_fixed_by_following: error.is_fixed_by_following(),
+        };
         let mut attempts = lock(&self.0);
         let previous = attempts.last_failure.replace(failure.clone());
         let was_failing = std::mem::replace(&mut attempts.is_failing, true);

@@ -31,29 +31,26 @@ pub fn report(
     let mut problems = Vec::new();
     let follows = matches!(role, DatacenterRole::Waiting | DatacenterRole::Following);
     let config_entries = follows.then(|| {
-        let progress = judge(&progress.entries, "config entries and intentions", &mut problems);
+        let progress =
+            judge(&progress.entries, "config entries and intentions", role, &mut problems);
         ReplicationProgress {
             index: state.replication.entries.index,
             ..progress.unwrap_or_default()
         }
     });
-    let acls = judge(&progress.acls, "ACLs", &mut problems).map(|progress| {
+    let acls = judge(&progress.acls, "ACLs", role, &mut problems).map(|progress| {
         // A new leader has confirmed no index yet.
         let index = if progress.index == 0 { state.replication.acls.index } else { progress.index };
         ReplicationProgress { index, ..progress }
     });
-    if role == DatacenterRole::Independent {
-        for problem in problems.iter_mut().filter(|it| it.fix.contains(FOLLOW_COMMAND)) {
-            problem.fix.push_str("; add -acl-only to keep the local config entries");
-        }
-    }
     problems.extend(role_problem(role, config, state));
     problems.extend(held_back_problem(&state.replication.held_back));
     let (ca, has_mesh) = (state.ca.as_deref(), config.connect.enabled);
     if has_mesh {
         let failure = progress.ca.read().and_then(|(_, failure)| failure);
         // One cause, such as an unreachable primary, usually stops all kinds of replication.
-        let is_reported = |message: &str| problems.iter().any(|it| it.message.ends_with(message));
+        let is_reported =
+            |message: &str| config_entries.iter().chain(&acls).any(|it| it.error == message);
         let failure = failure.filter(|it| ca.is_none() || !is_reported(&it.message));
         problems.extend(ca_report::problems(config, ca, failure, SystemTime::now()));
     }
@@ -78,12 +75,21 @@ pub fn report(
 fn judge(
     tracker: &Tracker,
     data: &str,
+    role: DatacenterRole,
     problems: &mut Vec<ReplicationProblem>,
 ) -> Option<ReplicationProgress> {
     let (progress, failure) = tracker.read()?;
-    if let Some(failure) = failure {
+    if let Some(mut failure) = failure {
+        if role == DatacenterRole::Independent && failure.is_fixed_by_following {
+            failure.fix.push_str("; add -acl-only to keep the local config entries");
+        }
         let message = format!("{data} are not replicated: {}", failure.message);
-        problems.push(ReplicationProblem { is_error: true, message, fix: failure.fix });
+        problems.push(ReplicationProblem {
+            is_error: true,
+            message,
+            fix: failure.fix,
+            ..Default::default()
+        });
     } else if progress.lag_seconds > MAX_LAG_SECONDS {
         problems.push(ReplicationProblem {
             is_error: false,
@@ -92,6 +98,7 @@ fn judge(
                 progress.lag_seconds
             ),
             fix: "check the network between the datacenters, and the load of their servers".into(),
+            ..Default::default()
         });
     }
     Some(progress)
@@ -136,7 +143,7 @@ fn role_problem(
             )
         }
     };
-    Some(ReplicationProblem { is_error, message, fix })
+    Some(ReplicationProblem { is_error, message, fix, ..Default::default() })
 }
 
 fn lost_datacenter_problem(name: &str) -> ReplicationProblem {
@@ -147,6 +154,7 @@ fn lost_datacenter_problem(name: &str) -> ReplicationProblem {
             "start them or repair the network; if the datacenter is gone, run `lictor force-leave \
              -wan -prune NODE.{name}` for each of them"
         ),
+        ..Default::default()
     }
 }
 
@@ -163,6 +171,7 @@ fn held_back_problem(entries: &[HeldBackEntry]) -> Option<ReplicationProblem> {
         is_error: true,
         message: format!("config entries of a newer version are not replicated: {names}{others}"),
         fix: format!("upgrade the servers of this datacenter to feature level {level}"),
+        ..Default::default()
     })
 }
 
@@ -188,5 +197,5 @@ pub(super) fn conflict(
         "set the same primary_datacenter on the servers of both, restart them, and run \
          `{FOLLOW_COMMAND}` in each new secondary"
     );
-    Some(ReplicationProblem { is_error: false, message, fix })
+    Some(ReplicationProblem { is_error: false, message, fix, conflicting_datacenter: name.clone() })
 }

@@ -9,6 +9,7 @@ use std::{
 };
 
 use lictor_api::{
+    failure::LINK_UNUSABLE,
     mesh::{MAX_REPORTED_FAILURES, MAX_REPORTED_TEXT_BYTES, REPORT_PERIOD, v1},
     names::prefix,
     traffic::v1::Reporter,
@@ -22,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::client::ReportClient;
 use crate::{
-    access_log::failures::{Failure, FailureTexts, Failures, LINK_UNUSABLE, unix_seconds_now},
+    access_log::failures::{Failure, FailureTexts, Failures, unix_seconds_now},
     control::{
         servers,
         snapshot::Snapshot,
@@ -206,6 +207,7 @@ fn standing_problems(failures: &Failures) -> Vec<v1::ConnectionFailure> {
             identity: String::new(),
             result: LINK_UNUSABLE.to_owned(),
             error: truncate(&problem),
+            ..Default::default()
         })
         .collect()
 }
@@ -234,6 +236,8 @@ fn newest_failures(
             identity: truncate(&failure.identity),
             result: failure.class.as_str().to_owned(),
             error: truncate(&failure.error),
+            cause: failure.cause.as_str().to_owned(),
+            server_name: truncate(&failure.server_name),
         })
         .collect()
 }

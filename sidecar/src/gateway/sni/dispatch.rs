@@ -88,7 +88,7 @@ impl Dispatcher {
         let read = Box::pin(self.read_server_name(&accepted)).await;
         let name = match read {
             Ok(name) => name,
-            Err(refused) => return self.refuse(accepted, &refused),
+            Err(refused) => return self.refuse(accepted, &refused, None),
         };
         match &self.routes {
             Routes::Mesh(passthrough) => {
@@ -104,7 +104,11 @@ impl Dispatcher {
             }
             Routes::Terminating(services) => {
                 if let Some(reason) = services.explain_missing_route(&name) {
-                    return self.refuse(accepted, &Outcome::because(Class::NoRoute, reason));
+                    return self.refuse(
+                        accepted,
+                        &Outcome::because(Class::NoRoute, reason),
+                        Some(&name),
+                    );
                 }
             }
         }
@@ -113,7 +117,7 @@ impl Dispatcher {
             Routes::Terminating(_) => "",
         };
         let reason = format!("the gateway has no service with the server name {name:?}{hint}");
-        self.refuse(accepted, &Outcome::because(Class::NoRoute, reason));
+        self.refuse(accepted, &Outcome::because(Class::NoRoute, reason), Some(&name));
     }
 
     async fn read_server_name(&self, accepted: &Accepted) -> Result<String, Outcome> {
@@ -143,10 +147,10 @@ impl Dispatcher {
         Outcome::because(Class::HandshakeFailed, format!("no ClientHello within {limit:?}"))
     }
 
-    fn refuse(&self, accepted: Accepted, outcome: &Outcome) {
+    fn refuse(&self, accepted: Accepted, outcome: &Outcome, server_name: Option<&str>) {
         let service = self.state.snapshot.borrow().proxy.as_ref().map(|it| it.service.clone());
         let record = Record::open(Side::Inbound, service.unwrap_or_default(), accepted.peer);
-        record.close(outcome, &self.state.failures);
+        record.close_with_server_name(outcome, server_name, &self.state.failures);
         if outcome.class != Class::Probe {
             reset(accepted.stream);
         }

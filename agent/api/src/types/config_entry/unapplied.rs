@@ -14,7 +14,8 @@ use super::{
     ext_authz::{EXT_AUTHZ, ExtAuthz},
 };
 use crate::{
-    contract::META_K8S_CLUSTER, envoy_settings::ENVOY_ONLY_KEYS, names::prefix, proxy_config::Place,
+    contract::META_K8S_CLUSTER, envoy_settings::ENVOY_ONLY_KEYS, failure::UnappliedCause,
+    names::prefix, proxy_config::Place,
 };
 
 /// Response header of a successful write, with the entry's [`UnappliedEntry::warning`].
@@ -22,7 +23,6 @@ pub const WARNING_HEADER: &str = "x-lictor-warning";
 /// Path of the endpoint that returns a [`Report`].
 pub const REPORT_PATH: &str = "/v1/internal/unapplied-config";
 
-const ENVOY_ONLY_START: &str = "only Envoy applies";
 /// Maximum number of user-chosen names in one warning, which has to fit into a header.
 const MAX_NAMES: usize = 5;
 /// Maximum length of each name in a warning.
@@ -75,12 +75,21 @@ pub struct UnappliedEntry {
     pub partial: bool,
     /// The unapplied settings and their consequences, as one line of printable ASCII.
     pub warning: String,
+    /// Known only if it is the sole cause of the warning.
+    #[serde(skip_serializing_if = "crate::types::is_default")]
+    pub cause: UnappliedCause,
 }
 
 impl UnappliedEntry {
     /// Returns whether Envoy applies all settings of the entry, although lictor's sidecar does not.
     pub fn is_applied_by_envoy(&self) -> bool {
-        self.warning.starts_with(ENVOY_ONLY_START) && !self.warning.contains(';')
+        match self.cause {
+            // COMPAT: older servers report no cause.
+            UnappliedCause::Unknown => {
+                self.warning.starts_with("only Envoy applies") && !self.warning.contains(';')
+            }
+            cause => cause == UnappliedCause::EnvoyOnly,
+        }
     }
 }
 
@@ -101,9 +110,11 @@ impl ConfigEntry {
     /// Describes the settings that have no effect. Returns `None` if all settings apply.
     pub fn unapplied(&self) -> Option<UnappliedEntry> {
         let (mut warnings, mut partial) = (self.keyword_warnings(), true);
+        let mut is_envoy_only = warnings.is_empty();
         for limitation in TABLE {
             let Some(warning) = limitation.warning(self) else { continue };
             partial &= !matches!(limitation.scope, Scope::Kinds(_));
+            is_envoy_only &= matches!(limitation.scope, Scope::EnvoyOnlyConfig);
             warnings.push(warning);
         }
         (!warnings.is_empty()).then(|| UnappliedEntry {
@@ -111,6 +122,7 @@ impl ConfigEntry {
             name: self.name().to_owned(),
             partial,
             warning: warnings.join("; "),
+            cause: if is_envoy_only { UnappliedCause::EnvoyOnly } else { UnappliedCause::Unknown },
         })
     }
 
@@ -173,7 +185,7 @@ impl Limitation {
                 let keys: Vec<String> = keys.map(|key| format!("Config.{key}")).collect();
                 let consequence = self.consequence;
                 return (!keys.is_empty())
-                    .then(|| format!("{ENVOY_ONLY_START} {}: {consequence}", listed(&keys)));
+                    .then(|| format!("only Envoy applies {}: {consequence}", listed(&keys)));
             }
             (Scope::Fields(settings), _) => settings
                 .iter()

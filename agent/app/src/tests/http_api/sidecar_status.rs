@@ -36,6 +36,7 @@ async fn submit_web_report(agent: &TestAgent) {
         identity: identity.to_owned(),
         result: result.to_owned(),
         error: error.to_owned(),
+        ..Default::default()
     };
     let failures = vec![
         failure("web", API_SPIFFE_ID, "denied", "no intention allows it"),

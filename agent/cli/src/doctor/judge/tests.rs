@@ -425,11 +425,25 @@ fn suggests_more_replicas_without_a_leader_on_kubernetes() {
 #[test]
 fn unlinked_destination_is_reported_once() {
     let entry = json!({"Kind": "service-defaults", "Name": "site", "Partial": true,
-        "Warning": "Destination is not applied until a terminating-gateway entry links it"});
-    let problem = "no terminating gateway links \"site\", so its Destination has no effect";
+        "Warning": "reworded", "Cause": "unlinked_destination"});
+    let problem = "site lacks a link";
+    let path = json!({"Problem": problem, "Fix": "link it", "Cause": "unlinked_destination",
+        "Service": "site"});
     assert_fault_is_reported(Verdict::Warning, problem, |facts| {
         facts.unapplied = Ok(from_json(json!({"Entries": [entry]})));
-        let value = from_json(json!({"PathProblems": [{"Problem": problem, "Fix": "link it"}]}));
+        let value = from_json(json!({"PathProblems": [path]}));
         facts.gateways = Ok(Some(Visible { value, is_filtered: false }));
     });
+}
+
+#[test]
+fn join_advice_follows_the_cause_and_not_the_message() {
+    for (cause, advice) in [("name_in_use", "change node_name"), ("newer", "list running agents")] {
+        let mut facts = healthy_facts();
+        let diagnosis = &mut facts.own.as_mut().unwrap().diagnosis;
+        diagnosis.joining = from_json(json!({"LAN": "encrypted.example refused"}));
+        diagnosis.join_causes = from_json(json!({"LAN": cause}));
+        let findings = evaluate_facts(&facts);
+        assert!(findings.iter().any(|finding| finding.mend.starts_with(advice)), "{findings:?}");
+    }
 }

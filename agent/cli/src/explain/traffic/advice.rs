@@ -1,6 +1,7 @@
 //! Adds a sidecar's error message and a next step to failed calls.
 
 use lictor_api::{
+    failure::{Class, FailureCause},
     traffic::ABANDONED_REASON,
     types::{
         catalog::ServiceKind,
@@ -58,16 +59,16 @@ pub(super) fn failure_finding(
         let proxy = if is_gateway { "an instance" } else { "a sidecar" };
         text = format!("{text}; {proxy} of {reporter} reports: {}", reported_line(&reported.error));
     }
-    let (reason, error) =
-        reported.map_or((reason, ""), |it| (it.result.as_str(), it.error.as_str()));
-    Finding::new(verdict, TRAFFIC, text, next_step(facts, row, reason, error))
+    let (reason, cause) =
+        reported.map_or((reason, FailureCause::Unknown), |it| (it.result.as_str(), it.cause));
+    Finding::new(verdict, TRAFFIC, text, next_step(facts, row, reason, cause))
 }
 
 /// Returns whether the denials of `row` come from a failure of the ext-authz service, and not from
 /// its decision.
 pub(super) fn is_authorizer_down(facts: &ExplainFacts, row: &TrafficRow) -> bool {
-    let reported = reported_error(facts, row, "external_denied");
-    reported.is_some_and(|it| it.is_inbound() && !it.error.starts_with("denied by"))
+    let reported = reported_error(facts, row, Class::ExternalDenied.as_str());
+    reported.is_some_and(|it| it.is_inbound() && it.is_authorizer_failure())
 }
 
 /// Returns the best report for a reason. The destination's sidecar knows more than the caller's.
@@ -90,15 +91,17 @@ fn reported_error<'a>(
             && (is_named(&row.destination) || is_named(dialed_service(row)))
     };
     // A TCP caller counts a denial by ext-authz as `denied`.
-    let has_reason =
-        |result: &str| result == reason || (reason == "denied" && result == "external_denied");
+    let has_reason = |result: &str| {
+        result == reason
+            || (reason == Class::Denied.as_str() && result == Class::ExternalDenied.as_str())
+    };
     facts
         .reported
         .iter()
         .filter(|it| facts.now - it.timestamp_seconds < MAX_ERROR_AGE_SECONDS)
         .filter(|it| !it.error.is_empty() && has_reason(&it.result) && is_about_row(it))
         // This message adds nothing to the reason.
-        .filter(|it| !it.error.starts_with("reported by the destination"))
+        .filter(|it| it.cause != FailureCause::Relayed)
         .max_by_key(|it| (it.is_inbound(), it.timestamp_seconds))
 }
 
@@ -119,7 +122,10 @@ fn gateway_cause<'a>(
     reason: &str,
     of_caller: Option<&ConnectionFailure>,
 ) -> Option<(&'a GatewayHop, &'a ConnectionFailure)> {
-    let is_unreached = matches!(reason, "connect_failed" | "handshake_failed" | "dial_failed");
+    let is_unreached = matches!(
+        Class::parse(reason),
+        Some(Class::ConnectFailed | Class::HandshakeFailed | Class::DialFailed)
+    );
     let target = find_target(facts, row).filter(|_| is_unreached)?;
     if target.gateways.iter().any(|hop| link_finding(facts, target, hop).is_some()) {
         return None;
@@ -130,8 +136,14 @@ fn gateway_cause<'a>(
     target.gateways.iter().rev().find_map(|hop| {
         let failure = newest_failure(facts, target, hop)?;
         let is_cause = matches!(
-            failure.result.as_str(),
-            "connect_failed" | "dial_failed" | "no_endpoints" | "no_route" | "too_many_connections"
+            Class::parse(&failure.result),
+            Some(
+                Class::ConnectFailed
+                    | Class::DialFailed
+                    | Class::NoEndpoints
+                    | Class::NoRoute
+                    | Class::TooMany
+            )
         );
         (is_cause && failure.timestamp_seconds >= oldest).then_some((hop, failure))
     })
@@ -141,7 +153,7 @@ fn gateway_cause<'a>(
 fn gateway_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<String> {
     let target = find_target(facts, row)?;
     // A gateway that was never registered is not among the target's gateways.
-    if reason == "no_endpoints" && !target.fix.is_empty() {
+    if reason == Class::NoEndpoints.as_str() && !target.fix.is_empty() {
         return Some(target.fix.clone());
     }
     let (first, last) = (target.gateways.first()?, target.gateways.last()?);
@@ -163,26 +175,30 @@ fn gateway_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Optio
         && facts.destination.endpoints.iter().flatten().next().is_some();
     let is_terminated =
         last.kind == ServiceKind::TerminatingGateway && !(has_sidecar && row.gateway.is_empty());
-    match reason {
-        "connect_failed" | "handshake_failed" | "dial_failed" if unusable.is_some() => unusable,
-        "connect_failed" => Some(format!(
+    match Class::parse(reason) {
+        Some(Class::ConnectFailed | Class::HandshakeFailed | Class::DialFailed)
+            if unusable.is_some() =>
+        {
+            unusable
+        }
+        Some(Class::ConnectFailed) => Some(format!(
             "{wan}check that the gateway {} runs, and that the caller reaches its address",
             first.name
         )),
-        "handshake_failed" => Some(format!(
+        Some(Class::HandshakeFailed) => Some(format!(
             "{wan}check the log of each gateway on the way to {service}, starting with {}",
             first.name
         )),
-        "denied" if is_terminated => Some(format!(
+        Some(Class::Denied) if is_terminated => Some(format!(
             "allow the calls with an intention; if one allows them, check the log of the gateway \
              {} for the cause and for a lost connection to the servers",
             last.name
         )),
-        "jwt_refused" if is_terminated => Some(format!(
+        Some(Class::JwtRefused) if is_terminated => Some(format!(
             "send a valid JWT; the log of the gateway {} says why one was refused",
             last.name
         )),
-        "dial_failed" if target.external.is_some() => Some(format!(
+        Some(Class::DialFailed) if target.external.is_some() => Some(format!(
             "check that the gateway {} reaches {service}, and the TLS settings in its entry",
             last.name
         )),
@@ -198,11 +214,11 @@ pub(super) fn has_envoy_destination(facts: &ExplainFacts, row: &TrafficRow) -> b
 
 /// Envoy does not tell the caller why it refused a call, so the reason can hide the cause.
 fn envoy_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<String> {
-    let cause = match reason {
-        "handshake_failed" | "identity_refused" => {
+    let cause = match Class::parse(reason) {
+        Some(Class::HandshakeFailed | Class::IdentityRefused) => {
             "check the intentions, because Envoy denies a TCP caller in the TLS handshake"
         }
-        "http_503" => {
+        None if reason == "http_503" => {
             "check that the application runs, because Envoy responds with 503 if it cannot connect"
         }
         _ => return None,
@@ -211,7 +227,7 @@ fn envoy_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<
         .then(|| format!("{cause}; then check the logs of {} and its Envoy", row.destination))
 }
 
-fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, error: &str) -> String {
+fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, cause: FailureCause) -> String {
     let (service, target) = (&row.destination, describe_subset(&row.destination, &row.subset));
     if let Some(object) = parse_service_host(service).filter(|_| row.is_outside_mesh) {
         let command = describe_command("service", &object);
@@ -223,52 +239,57 @@ fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, error: &str) 
     }
     let protocol = facts.explanation().map_or("", |explanation| explanation.protocol.as_str());
     // The protocol cannot be the cause if the sidecar fails to connect.
-    let needs_http2 = matches!(protocol, "grpc" | "http2") && !error.starts_with("dialing");
-    match reason {
-        "dial_failed" | "upstream_reset" if needs_http2 => format!(
+    let needs_http2 =
+        matches!(protocol, "grpc" | "http2") && cause != FailureCause::ApplicationUnreachable;
+    match Class::parse(reason) {
+        Some(Class::DialFailed | Class::UpstreamReset) if needs_http2 => format!(
             "check that the application of {target} runs and speaks HTTP/2, which the protocol \
              {protocol} requires; for HTTP/1.1, set Protocol = \"http\" in its service-defaults"
         ),
-        ABANDONED_REASON => {
+        None if reason == ABANDONED_REASON => {
             format!(
                 "check that {target} responds in time, and that no firewall drops its mesh port"
             )
         }
-        "dial_failed" => format!("start the application of {target}, or correct its port"),
-        "upstream_reset" => {
+        Some(Class::DialFailed) => {
+            format!("start the application of {target}, or correct its port")
+        }
+        Some(Class::UpstreamReset) => {
             format!("check the application log of {target}, and its Protocol in service-defaults")
         }
-        "external_denied" | "external_failed" => format!(
+        Some(Class::ExternalDenied | Class::ExternalFailed) => format!(
             "start the ext-authz service or check its log; lictor config read -kind \
              service-defaults -name {} shows its address, unless proxy-defaults has it",
             shell_quote(service)
         ),
-        "denied" => format!(
+        Some(Class::Denied) => format!(
             "allow the calls with an intention; if one allows them, check the sidecar log of \
              {target} for the cause and for a lost connection to the servers"
         ),
-        "jwt_refused" => {
+        Some(Class::JwtRefused) => {
             format!("send a valid JWT; the sidecar log of {target} says why one was refused")
         }
-        "no_endpoints" if !row.destination_datacenter.is_empty() => format!(
+        Some(Class::NoEndpoints) if !row.destination_datacenter.is_empty() => format!(
             "check that lictor members -wan lists datacenter {}, and that {target} has a healthy \
              instance there",
             row.destination_datacenter
         ),
-        "no_endpoints" => format!(
+        Some(Class::NoEndpoints) => format!(
             "start a healthy instance of {target}; if there is one, check the sidecar log of {} \
              for a lost connection to the servers",
             row.source
         ),
-        "connect_failed" if !row.destination_datacenter.is_empty() => format!(
+        Some(Class::ConnectFailed) if !row.destination_datacenter.is_empty() => format!(
             "check that the sidecars of {target} in datacenter {} run, and that this network has a \
              route to their addresses; a WAN address takes precedence",
             row.destination_datacenter
         ),
-        "connect_failed" => {
+        Some(Class::ConnectFailed) => {
             format!("check that the sidecars of {target} run and that no firewall blocks them")
         }
-        "request_timeout" => format!("find out why {target} is slow, or raise the timeout"),
+        Some(Class::RequestTimeout) => {
+            format!("find out why {target} is slow, or raise the timeout")
+        }
         _ if is_application_error(reason) => format!(
             "check the application log of {target}; lictor top {} compares subsets and routes",
             shell_quote(service)

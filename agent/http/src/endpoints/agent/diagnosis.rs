@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use lictor_membership::Pool;
 use lictor_node::{Agent, security_warnings::security_warnings};
+use lictor_server::ca::CaError;
 use serde_json::{Value, json};
 
 use crate::endpoints::HttpError;
@@ -16,8 +17,10 @@ use crate::endpoints::HttpError;
 /// - `Disk`: free and total space of the data directory's file system.
 /// - `Certificates`: expiration of the loaded certificate files.
 /// - `Authority`: the error that prevents this server from signing sidecar certificates.
+/// - `LacksIntermediate`: whether that error is a missing or expired intermediate CA.
 /// - `Vault`: the error from this server's last contact with Vault, if Vault is the CA provider.
 /// - `Joining`: the join error of each gossip pool in which the agent is alone.
+/// - `JoinCauses`: the code for each of these errors.
 /// - `Namesakes`: servers of other clusters that use the same datacenter name.
 /// - `Refusal`: the error with which the servers reject this agent's registrations.
 /// - `Operator`: the operator's ServiceAccount, if the servers run in Kubernetes.
@@ -37,17 +40,21 @@ pub(super) async fn collect_diagnostics(agent: &Agent) -> Result<Value, HttpErro
     let (disk, certificates) =
         (disk.await.map_err(|_| HttpError::Panicked)?, agent.tls.expiry_times());
     let joining = agent.pools.all().filter_map(|pool| {
-        let problem = pool.join_problem()?;
-        Some((pool.profile().name(), problem))
+        let (name, (problem, cause)) = (pool.profile().name(), pool.join_problem()?);
+        Some(((name, problem), (name, cause)))
     });
+    let (joining, join_causes): (BTreeMap<_, _>, BTreeMap<_, _>) = joining.unzip();
+    let signing_error = agent.authority().and_then(|it| it.signing_error());
     let namesakes = agent.pools.namesakes();
     Ok(json!({
         "OpenDoors": doors,
         "Disk": disk,
         "Certificates": certificates,
-        "Authority": agent.authority().and_then(|it| it.signing_error()).map(|error| error.to_string()),
+        "Authority": signing_error.as_ref().map(ToString::to_string),
+        "LacksIntermediate": matches!(signing_error, Some(CaError::NoIntermediate)),
         "Vault": agent.authority().and_then(|it| it.vault_error()),
-        "Joining": BTreeMap::from_iter(joining),
+        "Joining": joining,
+        "JoinCauses": join_causes,
         "Namesakes": namesakes.iter().map(|server| &server.name).collect::<Vec<_>>(),
         "Refusal": agent.local.refusal(),
         "Operator": operator,

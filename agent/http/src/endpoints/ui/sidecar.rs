@@ -36,6 +36,10 @@ pub(super) struct FailureBody {
     identity: String,
     result: String,
     error: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    cause: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    server_name: String,
 }
 
 /// `GET /v1/internal/ui/sidecar/:proxy_id?node=`.
@@ -92,6 +96,8 @@ pub(super) fn to_failure_body(failure: ConnectionFailure) -> FailureBody {
         identity: failure.identity,
         result: failure.result,
         error: failure.error,
+        cause: failure.cause,
+        server_name: failure.server_name,
     }
 }
 

@@ -111,6 +111,8 @@ fn deny_of_a_plain_namespace_covers_a_name_as_soon_as_it_is_claimed() {
         let matching = policy.rules.iter().filter(|it| Pattern::parse(&it.source).matches(service));
         let deciding = matching.max_by_key(|rule| rule.precedence).unwrap();
         assert_eq!(deciding.allow, is_allowed, "{denied} {namespace}/{service}");
+        let checked = crate::intention::decide(&state, service, "db", false);
+        assert_eq!(checked.allow, is_allowed, "{denied} {namespace}/{service}");
     }
 }
 
@@ -217,4 +219,10 @@ proptest! {
             (before, topics) = (now, watched);
         }
     }
+}
+
+/// Rewording the description would disable the denials in stored entries.
+#[test]
+fn description_of_new_name_denials_never_changes() {
+    assert_eq!(NEW_NAMES_SOURCE_DESCRIPTION, "Added by the operator to cover new service names");
 }

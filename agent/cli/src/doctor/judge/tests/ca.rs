@@ -8,7 +8,7 @@ use super::*;
 const DAY: i64 = 86_400;
 /// 2028-01-01T00:00:00Z, the end of an intermediate that is valid for 365 days.
 const END: i64 = 1_830_297_600;
-const SIGNING_ERROR: &str = "no valid intermediate certificate from Vault or the primary";
+const SIGNING_ERROR: &str = "cannot sign";
 
 fn certificate() -> String {
     let mut params = CertificateParams::default();
@@ -54,6 +54,7 @@ fn reports_an_overdue_or_expired_intermediate_without_a_replication_report() {
     assert_fault_is_reported(Verdict::Broken, "intermediate CA expired 3 days ago", |facts| {
         add_intermediate(facts, -3);
         facts.own.as_mut().unwrap().diagnosis.authority = Some(SIGNING_ERROR.to_owned());
+        facts.own.as_mut().unwrap().diagnosis.lacks_intermediate = true;
     });
 }
 
@@ -63,6 +64,7 @@ fn problems_of_the_replication_report_are_not_repeated() {
         add_intermediate(facts, -3);
         make_secondary(facts, "primary", Some("the intermediate of dc2 has expired"));
         facts.own.as_mut().unwrap().diagnosis.authority = Some(SIGNING_ERROR.to_owned());
+        facts.own.as_mut().unwrap().diagnosis.lacks_intermediate = true;
     });
 }
 

@@ -223,15 +223,17 @@ fn unusable_link_is_broken_if_all_instances_report_it() {
 
 #[test]
 fn stopped_gateway_and_missing_link_are_reported_once() {
-    let stopped = "no terminating gateway of \"db\" has a healthy instance";
+    let stopped = json!({"Healthy": 0, "Gateways": [egress(0)], "Problem": "reworded",
+        "Cause": "no_terminating_gateway"});
     let mut facts = healthy_facts();
-    call(&mut facts, &linked(json!({"Healthy": 0, "Gateways": [egress(0)], "Problem": stopped})));
+    call(&mut facts, &linked(stopped));
     assert_eq!(problems(&facts).len(), 1, "{:?}", problems(&facts));
 
-    let unlinked = "no terminating gateway links \"db\", so its Destination has no effect";
-    call(&mut facts, &json!({"Service": "db", "Healthy": 0, "Problem": unlinked}));
+    let unlinked = json!({"Service": "db", "Healthy": 0, "Problem": "reworded",
+        "Cause": "unlinked_destination"});
+    call(&mut facts, &unlinked);
     facts.unapplied = from_json(json!([{"Kind": "service-defaults", "Name": "db", "Partial": true,
-        "Warning": "Destination is not applied until a terminating-gateway entry links it"}]));
+        "Warning": "reworded", "Cause": "unlinked_destination"}]));
     assert_eq!(problems(&facts).len(), 1, "{:?}", problems(&facts));
 }
 
