@@ -30,6 +30,8 @@ pub const UNINJECTED_PODS: &str = "lictor_operator_uninjected_pods";
 pub const SIDECARS: &str = "lictor_operator_sidecars";
 /// Unix time at which the server CA expires.
 pub const SERVER_CA_EXPIRY: &str = "lictor_operator_server_keys_end_timestamp_seconds";
+/// Unix time at which the webhook's certificate expires.
+pub const WEBHOOK_EXPIRY: &str = "lictor_operator_webhook_certificate_expiry_timestamp_seconds";
 
 /// Histogram buckets for the reconciliation duration, in seconds. The smallest fits a
 /// reconciliation without writes, and the largest fits a request that nearly times out.
@@ -60,6 +62,7 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
     describe_gauge!(UNINJECTED_PODS, "pods that should have a sidecar but have none");
     describe_gauge!(SIDECARS, "pods with a sidecar, by image tag");
     describe_gauge!(SERVER_CA_EXPIRY, Unit::Seconds, "Unix time of the server CA's expiry");
+    describe_gauge!(WEBHOOK_EXPIRY, Unit::Seconds, "Unix time of the webhook certificate's expiry");
     gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     Ok(handle)
 }

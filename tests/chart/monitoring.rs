@@ -1,4 +1,5 @@
-//! Checks that alert rules and dashboards use valid PromQL and existing metrics.
+//! Checks that alert rules and dashboards use valid PromQL and existing metrics, and
+//! evaluates the alerts against `alerts.yaml`.
 
 use std::{collections::BTreeSet, process::Command, time::Duration};
 
@@ -89,4 +90,20 @@ fn prometheus_accepts_every_expression() {
         let read = response["data"]["groups"][0]["rules"].as_array().map_or(0, Vec::len);
         (read == expressions.len()).then_some(())
     });
+}
+
+#[test]
+#[ignore = "needs promtool, or apt-get to download it"]
+fn alerts_fire_only_for_problems() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let groups = read("charts/lictor/monitoring/rules.yaml");
+    let groups: Value = serde_yaml::from_str(&groups).expect("rules are YAML");
+    for (name, text) in [
+        ("rules.json", json!({"groups": groups}).to_string()),
+        ("alerts.yaml", read("tests/chart/alerts.yaml")),
+    ] {
+        std::fs::write(path(name), text).expect("the directory is writable");
+    }
+    tools::must(&tools::promtool().to_string_lossy(), &["test", "rules", &path("alerts.yaml")]);
 }

@@ -125,6 +125,18 @@ pub fn nomad() -> PathBuf {
     if is_on_path("nomad") { PathBuf::from("nomad") } else { from_conda("nomad", "1.11.3") }
 }
 
+/// Returns `promtool` from `PATH`, or else from Debian. The conda-forge package lacks it.
+pub fn promtool() -> PathBuf {
+    if is_on_path("promtool") {
+        return PathBuf::from("promtool");
+    }
+    // An installation would start a Prometheus service. Debian 12 has no separate package.
+    let install = "mkdir -p lists/partial && set -- apt-get -o \"Dir::State::Lists=$PWD/lists\" \
+                   && \"$@\" update && (\"$@\" download promtool || \"$@\" download prometheus) \
+                   && dpkg-deb --extract *.deb . && rm -r lists *.deb";
+    installed("promtool", install).join("usr/bin/promtool")
+}
+
 /// Returns `vault` from conda-forge.
 pub fn vault() -> PathBuf {
     from_conda("vault", "2.0.1")

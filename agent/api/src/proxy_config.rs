@@ -68,14 +68,30 @@ pub fn find_value_problem(key: &str, value: &Value) -> Option<String> {
     check_type(*wanted, value).err().map(|problem| format!("Config.{key}{problem}"))
 }
 
+/// Returns whether a registration's value counts as absent, so that the central default applies.
+pub fn yields_to_default(key: &str, value: &Value) -> bool {
+    let is_numeric = KEYS.iter().any(|(name, wanted, _)| *name == key && wanted.is_numeric())
+        || matches!(key, "local_request_timeout_ms" | "max_request_headers_kb");
+    is_numeric && read_count(value).is_none() || find_value_problem(key, value).is_some()
+}
+
+/// Reads a count, which may be written as a string or a float.
+///
+/// COMPAT: like Consul, this truncates a float. A fraction below 1 is invalid, because 0 removes a
+/// limit.
+pub fn read_count(value: &Value) -> Option<u32> {
+    let count = number(value).filter(|it| (0.0..=f64::from(u32::MAX)).contains(it))?;
+    (count.fract() == 0.0 || value.is_number() && count > 1.0).then_some(count as u32)
+}
+
 /// The error continues the name of the key.
 fn check_type(wanted: ValueType, value: &Value) -> Result<(), String> {
-    let up_to = |maximum| is_whole_number_up_to(value, maximum);
+    let up_to = |maximum: u32| read_count(value).is_some_and(|count| count <= maximum);
     let (is_valid, expected) = match wanted {
         ValueType::Block(fields) => {
             return blocks(value).iter().try_for_each(|it| check_block(fields, it));
         }
-        _ if value.is_null() || *value == "" => return Ok(()),
+        _ if value.is_null() || *value == "" && !wanted.is_numeric() => return Ok(()),
         ValueType::Enforced => return Ok(()),
         ValueType::BindAddresses => {
             return check_bind_addresses(value).map_err(|it| format!(": {it}"));
@@ -142,8 +158,8 @@ pub fn check_bind_addresses(value: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// COMPAT: a block in HCL may be decoded as a list of objects.
-fn blocks(value: &Value) -> &[Value] {
+/// Returns the parts of a block. COMPAT: a block in HCL may be decoded as a list of objects.
+pub fn blocks(value: &Value) -> &[Value] {
     match value {
         Value::Null => &[],
         Value::Array(items) => items,
@@ -160,7 +176,7 @@ fn check_address(block: &Value) -> Result<(), String> {
     if address.as_str().and_then(|text| text.parse::<IpAddr>().ok()).is_none() {
         return Err(format!("Address must be an IP address such as 0.0.0.0, not {address}"));
     }
-    let number = port.as_u64().or_else(|| port.as_str()?.parse().ok());
+    let number = read_count(port);
     if port.is_null() || number.is_some_and(|number| u16::try_from(number).is_ok()) {
         return Ok(());
     }

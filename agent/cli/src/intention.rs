@@ -5,6 +5,7 @@ mod datacenters;
 pub mod inspect;
 mod observation;
 pub mod plan;
+mod replication_lag;
 pub(crate) mod request_flags;
 mod resources;
 pub mod suggest;

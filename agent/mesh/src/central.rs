@@ -5,11 +5,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use lictor_api::types::{
-    catalog::{ConnectProxyConfig, ExposeConfig, ExposePath, NodeService, ServiceKind},
-    config_entry::{
-        ExposePathSettings, ExposeSettings, GLOBAL, MeshGatewaySettings, ProxyDefaults,
-        ServiceDefaults, TransparentProxySettings,
+use lictor_api::{
+    proxy_config::yields_to_default,
+    types::{
+        catalog::{ConnectProxyConfig, ExposeConfig, ExposePath, NodeService, ServiceKind},
+        config_entry::{
+            ExposePathSettings, ExposeSettings, GLOBAL, MeshGatewaySettings, ProxyDefaults,
+            ServiceDefaults, TransparentProxySettings,
+        },
     },
 };
 use lictor_core::state::ConfigEntries;
@@ -74,7 +77,7 @@ fn proxy_config_defaults(entry: &ServiceDefaults) -> [(&'static str, Value); 6] 
 
 fn set_config_default(config: &mut BTreeMap<String, Value>, key: &str, value: &Value) {
     let is_set = !value.is_null() && *value != "";
-    if is_set && !config.contains_key(key) {
+    if is_set && config.get(key).is_none_or(|own| yields_to_default(key, own)) {
         config.insert(key.to_owned(), value.clone());
     }
 }
@@ -156,5 +159,23 @@ mod tests {
         assert_eq!((&*merged.mode, &*merged.mesh_gateway.mode), ("direct", "remote"));
         assert!(merged.expose.checks);
         assert_eq!(merged.transparent_proxy.outbound_listener_port, 15001);
+    }
+
+    #[test]
+    fn invalid_value_keeps_the_central_limit() {
+        for key in ["max_inbound_connections", "local_idle_timeout_ms", "local_request_timeout_ms"]
+        {
+            let merge_into = |own: Value| {
+                let mut config = BTreeMap::from([(key.to_owned(), own)]);
+                set_config_default(&mut config, key, &json!(7));
+                config[key].clone()
+            };
+            for own in [json!(""), json!("many"), json!(-1), json!(0.5), Value::Null] {
+                assert_eq!(merge_into(own), json!(7), "{key}");
+            }
+            for own in [json!(0), json!("2.0")] {
+                assert_eq!(merge_into(own.clone()), own, "{key}");
+            }
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Warns before the configured TLS certificate files expire.
+//! Exports the expiry of the agent's certificates, and warns before its TLS files expire.
 //!
 //! Only the operator can renew these files, and an agent with an expired certificate cannot
 //! communicate with other agents.
@@ -8,6 +8,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use lictor_telemetry::metrics;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -16,13 +17,16 @@ use crate::Agent;
 const DAY_SECONDS: i64 = 24 * 3600;
 /// How often the warning for an expiring or expired certificate is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(DAY_SECONDS.unsigned_abs());
-/// Warnings start this many days before expiry. Automatic renewal tools usually renew earlier, so
-/// they cause no warnings.
-const NOTICE_DAYS: i64 = 14;
+/// Warnings start this long before expiry, or later for a short-lived certificate.
+const MAX_NOTICE_SECONDS: i64 = 14 * DAY_SECONDS;
 
-/// Returns the seconds until the first of the loaded TLS files expires.
-pub(crate) fn seconds_left(agent: &Agent) -> Option<i64> {
-    Some(agent.tls.expiry_times().into_values().min()? - unix_now())
+pub(crate) fn update_gauges(agent: &Agent) {
+    let (files, issued, now) = (agent.tls.file_expiries(), agent.tls.issued_expiry(), unix_now());
+    let seconds_left = files.values().map(|it| it.end() - now).min();
+    metrics::AGENT_CERTIFICATE_EXPIRY.set(seconds_left.map(|it| it as f64));
+    metrics::ISSUED_CERTIFICATE_EXPIRY.set(issued.as_ref().map(|it| (it.end() - now) as f64));
+    let overdue = files.values().chain(&issued).filter(|it| it.is_overdue(now, MAX_NOTICE_SECONDS));
+    metrics::OVERDUE_CERTIFICATES.set(overdue.count() as f64);
 }
 
 fn unix_now() -> i64 {
@@ -32,8 +36,9 @@ fn unix_now() -> i64 {
 /// Logs expiring and expired certificates at startup and then once per day.
 pub async fn watch(agent: Arc<Agent>, shutdown: CancellationToken) {
     loop {
-        for (file, end) in agent.tls.expiry_times() {
-            if let Some(notice) = notice(&file, end, unix_now()) {
+        for (file, expiry) in agent.tls.file_expiries() {
+            if expiry.is_overdue(unix_now(), MAX_NOTICE_SECONDS) {
+                let notice = notice(&file, expiry.end(), unix_now());
                 tracing::warn!(target: "agent", "{notice}");
             }
         }
@@ -43,19 +48,18 @@ pub async fn watch(agent: Arc<Agent>, shutdown: CancellationToken) {
     }
 }
 
-/// Returns the warning for a certificate that expires at `end`, if one is due.
-fn notice(file: &str, end: i64, now: i64) -> Option<String> {
+/// Returns the warning for a certificate that expires at `end`.
+fn notice(file: &str, end: i64, now: i64) -> String {
     let left = end - now;
     let days = left.abs() / DAY_SECONDS;
     let when = match left {
         ..=0 => format!("expired {days} days ago, so other agents reject it"),
-        _ if days < NOTICE_DAYS => format!("expires in {days} days"),
-        _ => return None,
+        _ => format!("expires in {days} days"),
     };
-    Some(format!(
+    format!(
         "the certificate in {file} {when}: create a new one with lictor tls cert create, then run \
          lictor reload"
-    ))
+    )
 }
 
 #[cfg(test)]
@@ -63,9 +67,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warns_from_two_weeks_before_expiry() {
-        let notice = |days: i64| notice("a.pem", days * DAY_SECONDS, 0).unwrap_or_default();
-        assert_eq!(notice(14), "");
+    fn warning_states_the_days_until_or_since_expiry() {
+        let notice = |days: i64| notice("a.pem", days * DAY_SECONDS, 0);
         assert!(notice(13).starts_with("the certificate in a.pem expires in 13 days: "));
         assert!(notice(-3).starts_with("the certificate in a.pem expired 3 days ago"));
     }

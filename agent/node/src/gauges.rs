@@ -27,7 +27,7 @@ impl Agent {
     /// Sets every gauge to its current value.
     pub fn update_gauges(&self) {
         update_process();
-        metrics::AGENT_CERTIFICATE_EXPIRY.set(certificates::seconds_left(self).map(|it| it as f64));
+        certificates::update_gauges(self);
         metrics::RPC_QUERIES_BLOCKING.set(self.store.waiter_count() as f64);
         let datacenter = self.config.load().datacenter.clone();
         if let Some(server) = self.server() {

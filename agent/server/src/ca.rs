@@ -11,6 +11,7 @@
 
 pub mod at_rest;
 mod backup;
+pub mod expiry;
 mod file_expiry;
 pub mod gateway_names;
 pub(crate) mod imported;

@@ -55,12 +55,12 @@
         summary: The CA certificate that signs the sidecars' certificates expires within 30 days.
         description: After it expires, new mesh connections fail. Run `lictor doctor` in a server pod to see the fix.
     - alert: LictorAgentCertificateExpires
-      expr: min(consul_agent_tls_cert_expiry{job="SERVERS"}) < 14 * 24 * 3600
-      for: 1h
+      expr: max(consul_lictor_tls_overdue{job="SERVERS"}) > 0
+      for: 5m
       labels: {severity: critical}
       annotations:
         summary: A TLS certificate of the servers, or its CA, expires within 14 days.
-        description: After it expires, servers reject each other. Run `lictor doctor` in each server pod to see the file.
+        description: After it expires, connections to the server fail. Run `lictor doctor` in each server pod.
 # Only the leader of a federated datacenter exports these metrics. `max` drops the labels that change with the leader.
 - name: lictor-replication
   rules:
@@ -125,6 +125,14 @@
       annotations:
         summary: The CA for TLS between the servers expires within 60 days.
         description: To replace the CA, follow docs/kubernetes/rotate.md.
+    # The certificate is valid for 24 hours, and is renewed after 12.
+    - alert: LictorWebhookCertificateExpires
+      expr: min(lictor_operator_webhook_certificate_expiry_timestamp_seconds) - time() < 6 * 3600
+      for: 5m
+      labels: {severity: critical}
+      annotations:
+        summary: The operator has failed to renew the webhook's certificate.
+        description: After it expires, sidecar injection fails. The operator's log shows the error.
 - name: lictor-sidecars
   rules:
     - alert: LictorCertificateEnds
@@ -150,10 +158,18 @@
       labels: {severity: warning}
       annotations:
         summary: "More than 5% of the connections to {{ $labels.service }} fail."
-    # Only the caller's sidecar counts a retried request once. Grouping by target reveals a small canary.
+    # LictorSidecarCutOff covers a disconnected proxy.
+    - alert: LictorProxyProblem
+      expr: max by (namespace, pod, code) (lictor_sidecar_problems{verdict!="warning", code!="disconnected"}) > 0
+      for: 5m
+      labels: {severity: critical}
+      annotations:
+        summary: "The proxy of {{ $labels.namespace }}/{{ $labels.pod }} reports {{ $labels.code }}."
+        description: Run `lictor doctor` in a server pod to see the problem and its fix.
+    # A fixed threshold on the expiry would always fire for a short-lived certificate.
     - alert: LictorGatewayCertificateExpires
-      expr: min by (namespace, pod) (lictor_sidecar_listener_certificate_expiry_timestamp_seconds) - time() < 14 * 24 * 3600
-      for: 1h
+      expr: max by (namespace, pod) (lictor_sidecar_problems{code="certificate_expiring"}) > 0
+      for: 5m
       labels: {severity: warning}
       annotations:
         summary: "A certificate of the gateway {{ $labels.namespace }}/{{ $labels.pod }} expires within 14 days."
@@ -168,6 +184,7 @@
       annotations:
         summary: "Callers give up more than 10% of their requests to {{ $labels.target }} without a response."
         description: Check the application, and the network to it. See docs/operations/find-errors.md.
+    # Only the caller's sidecar counts a retried request once. Grouping by target reveals a small canary.
     # A gRPC request that the mesh fails is in both metrics, so they are compared separately and never added.
     # The target `none` has only failures, so its share says nothing.
     - alert: LictorRequestsFail

@@ -10,7 +10,7 @@
 
 use std::{
     sync::Arc,
-    time::{Duration, SystemTime},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use k8s_openapi::{
@@ -23,6 +23,7 @@ use kube::{
     core::PartialObjectMeta,
 };
 use lictor_runtime::Tasks;
+use metrics::gauge;
 use serde_json::json;
 use tokio::{
     sync::Notify,
@@ -35,6 +36,7 @@ use crate::{
     context::permanent_rejection,
     contract::CA_BUNDLE_MANAGER,
     health::Readiness,
+    metrics::WEBHOOK_EXPIRY,
     watch::{named, reflect},
 };
 
@@ -115,6 +117,8 @@ impl CertRotator {
                         tracing::info!("webhook ready");
                     }
                     readiness.set_until(end);
+                    let expiry = end.duration_since(UNIX_EPOCH).unwrap_or_default();
+                    gauge!(WEBHOOK_EXPIRY).set(expiry.as_secs_f64());
                     RESYNC_INTERVAL
                 }
                 Err(error) => {

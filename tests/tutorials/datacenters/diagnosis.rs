@@ -45,7 +45,7 @@ fn plan_suggest_and_doctor_cover_the_secondary_and_miss_it() {
     secondary.kill();
     primary.wait_for_warning("all servers of datacenter dc2");
     assert!(text(&primary.run("doctor")).contains("all servers of datacenter dc2"));
-    expect_plan(&primary, "nobody", 2, "with -datacenter for: dc2");
+    expect_plan(&primary, "nobody", 2, "errors above for: dc2");
     secondary.restart();
     within(LIMIT, "the end of the warning", || primary.report().problems.is_empty().then_some(()));
 }

@@ -32,6 +32,12 @@ pub(super) enum ValueType {
     Enforced,
 }
 
+impl ValueType {
+    pub(super) fn is_numeric(self) -> bool {
+        matches!(self, Count | Port | Percent | Milliseconds)
+    }
+}
+
 const ALL_GATEWAYS: &[Place] = &[HttpGateway, SniGateway];
 const ALL_SIDECARS: &[Place] = &[Sidecar, Pod];
 const HTTP_PROXIES: &[Place] = &[Sidecar, Pod, HttpGateway];

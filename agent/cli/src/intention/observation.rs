@@ -38,9 +38,15 @@ pub(super) fn describe_observation(observation: &Observation) -> Vec<String> {
     }
     if !observation.other_datacenters.is_empty() {
         let others = Vec::from_iter(observation.other_datacenters.iter().map(String::as_str));
+        // COMPAT: older servers do not say who shares their intentions, so no other was asked.
+        let advice = if observation.policy_datacenter.is_empty() {
+            "Upgrade the servers, or use -datacenter for"
+        } else {
+            "Fix the errors above for"
+        };
         lines.push(format!(
             "Warning: the calls of some datacenters are missing, and replicated intentions also \
-             apply there. Repeat the command with -datacenter for: {}.",
+             apply there. {advice}: {}.",
             list_datacenters(&others)
         ));
     }
@@ -68,8 +74,10 @@ mod tests {
     #[test]
     fn names_the_unobserved_datacenters() {
         let other_datacenters = vec!["dc2".to_owned(), "dc3".to_owned()];
-        let lines = describe_observation(&Observation { other_datacenters, ..<_>::default() });
-        assert!(lines[2].ends_with("with -datacenter for: dc2, dc3."), "{lines:?}");
+        let mut observation = Observation { other_datacenters, ..<_>::default() };
+        assert!(describe_observation(&observation)[2].ends_with("-datacenter for: dc2, dc3."));
+        observation.policy_datacenter.push_str("dc1");
+        assert!(describe_observation(&observation)[2].ends_with("errors above for: dc2, dc3."));
         assert_eq!(describe_observation(&Observation::default()).len(), 2);
     }
 }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use lictor_api::{
-    client::Client,
+    client::{Client, Config},
     namespace::is_namespace_name,
     types::{
         config_entry::{ConfigEntry, text},
@@ -16,7 +16,8 @@ use serde_json::Value;
 use super::{
     datacenters::fetch_all,
     observation::describe_observation,
-    resources::{ResourceWriter, StoredEntries, index_stored_entries},
+    replication_lag::omit_outdated,
+    resources::{ResourceWriter, index_stored_entries},
     syntax::{to_hcl, to_yaml},
 };
 use crate::{
@@ -79,8 +80,7 @@ With -format=crd, the exit code is 1 if an entry is omitted because it has no eq
             "hcl" => output::print_text(&to_hcl(&entries)),
             "json" => output::print_json(&entries)?,
             _ => {
-                let stored = fetch_stored_entries(&client).await;
-                let stored = stored.context("Error reading the existing intentions")?;
+                let stored = index_stored_entries(&self.fetch_owned_entries(&suggestion).await?);
                 return Ok(print_resources(ResourceWriter::new(&owners, &stored, chart), &entries));
             }
         }
@@ -98,13 +98,32 @@ impl SuggestCommand {
         if self.include_denied {
             query.push(("include-denied", ""));
         }
-        decode_response(client.get(SUGGEST_PATH, &query).await?)
+        let replica = fetch_entries(client).await;
+        let mut suggestion: Suggestion = decode_response(client.get(SUGGEST_PATH, &query).await?)?;
+        if !suggestion.entries.is_empty() && !suggestion.observation.policy_datacenter.is_empty() {
+            let current = self.fetch_owned_entries(&suggestion).await?;
+            omit_outdated(&mut suggestion, replica?, current);
+        }
+        Ok(suggestion)
+    }
+
+    /// Reads the intentions from the datacenter that owns them. Older servers do not name it.
+    async fn fetch_owned_entries(
+        &self,
+        suggestion: &Suggestion,
+    ) -> anyhow::Result<Vec<ConfigEntry>> {
+        let mut config = Config { stale: false, ..self.api.config()? };
+        let owner = &suggestion.observation.policy_datacenter;
+        if !owner.is_empty() {
+            config.datacenter = Some(owner.clone());
+        }
+        let entries = Box::pin(fetch_entries(&Client::new(config)?)).await;
+        entries.context("Error reading the existing intentions from the datacenter that owns them")
     }
 }
 
-async fn fetch_stored_entries(client: &Client) -> anyhow::Result<StoredEntries> {
-    let entries: Vec<ConfigEntry> = client.get_json("/v1/config/service-intentions", &[]).await?;
-    Ok(index_stored_entries(&entries))
+async fn fetch_entries(client: &Client) -> anyhow::Result<Vec<ConfigEntry>> {
+    Ok(client.get_json("/v1/config/service-intentions", &[]).await?)
 }
 
 fn describe_suggestion(suggestion: &Suggestion, destination: Option<&str>) -> String {

@@ -5,7 +5,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use lictor_api::{proxy_config::read_flag, wire::same_key};
+pub(super) use lictor_api::proxy_config::read_count as number;
+use lictor_api::{
+    proxy_config::{blocks, find_value_problem, read_flag},
+    wire::same_key,
+};
 use serde_json::Value;
 
 static JSON_NULL: Value = Value::Null;
@@ -21,7 +25,7 @@ impl OpaqueConfig<'_> {
     }
 
     pub(super) fn number(&self, key: &str) -> Option<u32> {
-        number(self.0.get(key)?)
+        self.0.get(key).filter(|value| find_value_problem(key, value).is_none()).and_then(number)
     }
 
     pub(super) fn is_true(&self, key: &str) -> bool {
@@ -41,19 +45,11 @@ impl OpaqueConfig<'_> {
     }
 }
 
-pub(super) fn number(value: &Value) -> Option<u32> {
-    match value {
-        Value::String(text) => text.parse().ok(),
-        // Some encoders write whole numbers as floats.
-        value => {
-            value.as_f64().filter(|n| (0.0..=f64::from(u32::MAX)).contains(n)).map(|n| n as u32)
-        }
-    }
-}
-
 /// Returns a field of a JSON object, accepting both `snake_case` and `CamelCase` keys. Also accepts
-/// a list with one object, because HCL blocks are decoded that way.
+/// a list of objects, because HCL blocks are decoded that way.
 pub(super) fn find_json_field<'a>(value: &'a Value, name: &str) -> &'a Value {
-    let mut fields = value.get(0).unwrap_or(value).as_object().into_iter().flatten();
-    fields.find(|(key, _)| same_key(key, name)).map_or(&JSON_NULL, |(_, value)| value)
+    let mut fields = blocks(value).iter().filter_map(Value::as_object).flatten();
+    fields
+        .find(|(key, value)| same_key(key, name) && !value.is_null())
+        .map_or(&JSON_NULL, |(_, value)| value)
 }

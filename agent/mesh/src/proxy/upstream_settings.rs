@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use lictor_api::{
     GoDuration,
     names::fold,
-    proxy_config::find_value_problem,
+    proxy_config::{blocks, find_value_problem},
     types::config_entry::{self, ServiceDefaults, UpstreamLimits},
     upstream::MeshGatewayMode,
     wire::{from_value, same_key},
@@ -52,25 +52,28 @@ impl UpstreamSettings {
             || overridden.into_iter().chain(config.and_then(|config| config.defaults.as_ref()));
         let own = |key: &str| {
             let (_, value) = own?.iter().find(|(name, _)| same_key(name, key))?;
-            (!value.is_null()).then_some(value)
+            (!blocks(value).is_empty()).then_some(value)
         };
         let timeout = own("connect_timeout_ms").and_then(number).or_else(|| {
             central().find(|it| it.connect_timeout_ms != 0)?.connect_timeout_ms.try_into().ok()
         });
-        // A valid block replaces all central limits, but a mistake must not remove one.
-        let replaces_limits =
-            own("limits").is_some_and(|it| find_value_problem("limits", it).is_none());
+        // A valid block replaces the whole central block, but a mistake must not remove a setting.
+        let is_replaced =
+            |key: &str| own(key).is_some_and(|it| find_value_problem(key, it).is_none());
         let central_limits =
-            central().find_map(|it| it.limits.as_ref()).filter(|_| !replaces_limits);
+            central().find_map(|it| it.limits.as_ref()).filter(|_| !is_replaced("limits"));
         let limit = |key: &str, field: fn(&UpstreamLimits) -> Option<i64>| {
             let registered = own("limits").and_then(|limits| number(find_json_field(limits, key)));
             registered.or_else(|| field(central_limits?)?.try_into().ok())
         };
+        let central_health = central()
+            .find_map(|it| it.passive_health_check.as_ref())
+            .filter(|_| !is_replaced("passive_health_check"));
         let outlier_detection = match own("passive_health_check") {
-            Some(health) => Some(outlier_detection(&read_passive_health_check(health))),
-            None => central()
-                .find_map(|settings| settings.passive_health_check.as_ref())
-                .map(outlier_detection),
+            Some(health) => {
+                Some(outlier_detection(&read_passive_health_check(health, central_health)))
+            }
+            None => central_health.map(outlier_detection),
         };
         let registered_protocol = own("protocol").and_then(Value::as_str).unwrap_or_default();
         let central_protocol = central().map(|it| &it.protocol).find(|it| !it.is_empty());
@@ -108,14 +111,22 @@ impl UpstreamSettings {
 }
 
 /// Reads the outlier detection settings from the opaque `Config` of a registered upstream.
-fn read_passive_health_check(health: &Value) -> config_entry::PassiveHealthCheck {
-    let ejection_time =
-        from_value::<GoDuration>(find_json_field(health, "base_ejection_time").clone());
+fn read_passive_health_check(
+    health: &Value,
+    fallback: Option<&config_entry::PassiveHealthCheck>,
+) -> config_entry::PassiveHealthCheck {
+    let fallback = fallback.cloned().unwrap_or_default();
+    let count = |key: &str| number(find_json_field(health, key));
+    let percent = |key: &str| count(key).filter(|it| *it <= 100);
+    let ejection_time = Some(find_json_field(health, "base_ejection_time"))
+        .filter(|it| !it.is_null())
+        .and_then(|it| from_value::<GoDuration>(it.clone()).ok());
     config_entry::PassiveHealthCheck {
-        max_failures: number(find_json_field(health, "max_failures")).unwrap_or_default(),
-        enforcing_consecutive_5xx: number(find_json_field(health, "enforcing_consecutive_5xx")),
-        max_ejection_percent: number(find_json_field(health, "max_ejection_percent")),
-        base_ejection_time: ejection_time.ok().map(|time| time.0),
+        max_failures: count("max_failures").unwrap_or(fallback.max_failures),
+        enforcing_consecutive_5xx: percent("enforcing_consecutive_5xx")
+            .or(fallback.enforcing_consecutive_5xx),
+        max_ejection_percent: percent("max_ejection_percent").or(fallback.max_ejection_percent),
+        base_ejection_time: ejection_time.map(|time| time.0).or(fallback.base_ejection_time),
         ..Default::default()
     }
 }
@@ -154,6 +165,40 @@ mod tests {
             let settings = UpstreamSettings::read("db", Some(&own.unwrap()), Some(&defaults));
             assert_eq!(settings.limits.max_connections, expected, "{limits}");
             assert_eq!(settings.connect_timeout, Some(Duration::from_millis(7)));
+        }
+    }
+
+    #[test]
+    fn value_is_either_applied_or_reported() {
+        type Reader = fn(ClusterLimits) -> Option<u32>;
+        const HEALTH: &str = "passive_health_check";
+        let fields: [(&str, &str, Reader); 6] = [
+            ("limits", "max_connections", |it| it.max_connections),
+            ("limits", "max_concurrent_requests", |it| it.max_concurrent_requests),
+            ("limits", "max_pending_requests", |it| it.max_pending_requests),
+            (HEALTH, "max_failures", |it| Some(it.outlier_detection?.max_failures)),
+            (HEALTH, "max_ejection_percent", |it| it.outlier_detection?.max_ejection_percent),
+            (HEALTH, "enforcing_consecutive_5xx", |it| it.outlier_detection?.enforcing_percent),
+        ];
+        let central = json!({"Defaults": {
+            "Limits": {"MaxConnections": 7, "MaxConcurrentRequests": 7, "MaxPendingRequests": 7},
+            "PassiveHealthCheck":
+                {"MaxFailures": 7, "MaxEjectionPercent": 7, "EnforcingConsecutive5xx": 7},
+        }});
+        let entry = json!({"Kind": "service-defaults", "Name": "web", "UpstreamConfig": central});
+        let Ok(ConfigEntry::ServiceDefaults(defaults)) = ConfigEntry::read(entry) else { panic!() };
+        let valid = json!([2, 2.0, 2.5, "2", "2.0", "+2", "2e0"]);
+        let invalid = json!(["", " 2", "2.5", "NaN", "inf", 0.5, -1, 5e9, true, [2], {}]);
+        let valid = blocks(&valid).iter().map(|it| (it, 2));
+        for (value, expected) in valid.chain(blocks(&invalid).iter().map(|it| (it, 7))) {
+            for (key, field, read) in fields {
+                for block in [json!({field: value}), json!([{}, {field: value}])] {
+                    assert_eq!(find_value_problem(key, &block).is_some(), expected == 7, "{block}");
+                    let own = BTreeMap::from([(key.to_owned(), block)]);
+                    let settings = UpstreamSettings::read("db", Some(&own), Some(&defaults));
+                    assert_eq!(read(settings.limits), Some(expected), "{own:?}");
+                }
+            }
         }
     }
 }

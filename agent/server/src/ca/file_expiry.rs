@@ -1,39 +1,70 @@
-//! Reads the expiry times of an agent's TLS files, in Unix seconds.
+//! Reads the expiry of an agent's TLS files.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    slice,
+};
 
-use lictor_config::RuntimeConfig;
+use lictor_config::{RuntimeConfig, runtime::TlsProtocol};
 use lictor_transport::tls::material;
+use rustls_pki_types::CertificateDer;
 use x509_parser::parse_x509_certificate;
 
-/// Returns the time at which each file stops working: the first expiry in a certificate's chain, or
-/// the last one in a bundle of CAs. Skips unreadable files, which fail the load if they are in use.
-pub(super) fn read(config: &RuntimeConfig) -> BTreeMap<String, i64> {
-    let mut times = BTreeMap::new();
+use super::expiry::Expiry;
+
+/// Returns the expiry of each protocol's chain and CA, by file. Skips unreadable files, which fail
+/// the load if they are in use.
+pub(super) fn read(config: &RuntimeConfig) -> BTreeMap<String, Expiry> {
+    let mut found = Vec::new();
     for files in [&config.tls.internal_rpc, &config.tls.https, &config.tls.grpc] {
-        let ca_file = files.ca_file.as_deref().filter(|_| files.ca_path.is_none());
-        let bundle = ca_file.and_then(|file| Some((file, expiry_times(file).max()?)));
-        let chain =
-            files.cert_file.as_deref().and_then(|file| Some((file, expiry_times(file).min()?)));
-        times.extend(
-            bundle.into_iter().chain(chain).map(|(file, end)| (file.display().to_string(), end)),
-        );
+        let chain = files.cert_file.as_deref().map(certificates).unwrap_or_default();
+        found.extend(files.cert_file.clone().zip(Expiry::of(&chain)));
+        found.extend(authority(files, &chain));
     }
-    times
+    found.sort_by_key(|(_, expiry)| expiry.end());
+    let mut earliest = BTreeMap::new();
+    for (file, expiry) in found {
+        earliest.entry(file.display().to_string()).or_insert(expiry);
+    }
+    earliest
 }
 
-fn expiry_times(file: &Path) -> impl Iterator<Item = i64> {
-    let certificates = material::certificates("certificates", file).unwrap_or_default().into_iter();
-    certificates.filter_map(|der| {
-        Some(parse_x509_certificate(&der).ok()?.1.validity().not_after.timestamp())
-    })
+/// Selects the CA that expires last, because a bundle may keep replaced CAs. Prefers the issuers of
+/// `chain`, so that an unrelated CA cannot hide their expiry.
+fn authority(files: &TlsProtocol, chain: &[CertificateDer<'_>]) -> Option<(PathBuf, Expiry)> {
+    let issuers = Vec::from_iter(
+        chain
+            .iter()
+            .filter_map(|der| Some(parse_x509_certificate(der).ok()?.1.issuer().to_string())),
+    );
+    let directory = files.ca_path.as_ref().and_then(|path| fs::read_dir(path).ok());
+    let listed = directory.into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut candidates = Vec::new();
+    for file in listed.filter(|path| path.is_file()).chain(files.ca_file.clone()) {
+        for der in certificates(&file) {
+            let is_issuer = parse_x509_certificate(&der)
+                .is_ok_and(|(_, it)| issuers.contains(&it.subject().to_string()));
+            let expiry = Expiry::of(slice::from_ref(&der));
+            candidates.extend(expiry.map(|expiry| (is_issuer, file.clone(), expiry)));
+        }
+    }
+    let best =
+        candidates.into_iter().max_by_key(|(is_issuer, _, expiry)| (*is_issuer, expiry.end()));
+    best.map(|(_, file, expiry)| (file, expiry))
+}
+
+fn certificates(file: &Path) -> Vec<CertificateDer<'static>> {
+    material::certificates("certificates", file).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
 
-    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+    use lictor_transport::tls::material;
+    use rcgen::{CertificateParams, DnType, KeyPair, date_time_ymd};
 
     use crate::ca::{
         install_crypto_provider,
@@ -66,5 +97,36 @@ mod tests {
         expect([2104, 2102]);
         tls.stage(ListenerFiles::load(&config).unwrap()).unwrap().commit();
         expect([2104, 2105]);
+    }
+
+    #[test]
+    fn expiry_covers_the_issuer_in_ca_path_and_an_issued_certificate() {
+        install_crypto_provider();
+        let (dir, key) = (tempfile::tempdir().unwrap(), KeyPair::generate().unwrap());
+        let path = |name: &str| dir.path().join(name);
+        let end = |year: i32| date_time_ymd(year, 1, 1).unix_timestamp();
+        fs::create_dir(path("ca")).unwrap();
+        for (file, name, year) in [
+            ("ca/old", "a", 2001),
+            ("ca/new", "a", 2102),
+            ("ca/other", "b", 2109),
+            ("own", "a", 2103),
+        ] {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, name);
+            params.not_after = date_time_ymd(year, 1, 1);
+            let pem = params.self_signed(&key).unwrap().pem() + &key.serialize_pem();
+            fs::write(path(file), pem).unwrap();
+        }
+        let mut config = lictor_config::build(<_>::default(), true, Vec::new()).unwrap();
+        let https = &mut config.tls.https;
+        [https.ca_path, https.cert_file, https.key_file] =
+            ["ca", "own", "own"].map(|it| Some(path(it)));
+        let tls = ListenerTls::load(&config).unwrap();
+        assert_eq!(Vec::from_iter(tls.expiry_times().into_values()), [end(2102), end(2103)]);
+
+        assert!(tls.issued_expiry().is_none());
+        tls.rpc.install_issued(material::identity(&config.tls.https).unwrap().unwrap()).unwrap();
+        assert_eq!(tls.issued_expiry().unwrap().end(), end(2103));
     }
 }

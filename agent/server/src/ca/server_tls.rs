@@ -19,6 +19,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use arc_swap::ArcSwapOption;
 use lictor_api::{contract::server_name, tls::Roots};
 use lictor_config::{
     RuntimeConfig,
@@ -34,7 +35,9 @@ use tokio_util::sync::CancellationToken;
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
 use super::{
-    CaError, MeshCa, file_expiry,
+    CaError, MeshCa,
+    expiry::Expiry,
+    file_expiry,
     renewal::CertificateRenewalSchedule,
     sign::{self, CertificateIdentity},
 };
@@ -52,6 +55,8 @@ pub struct ListenerTls {
     /// The current listener settings. The tasks that install automatically issued certificates
     /// watch this channel.
     settings: watch::Sender<ListenerSettings>,
+    /// The expiry of the mesh certificate that a server's listeners use.
+    mesh_expiry: ArcSwapOption<Expiry>,
 }
 
 /// The operator's TLS settings for the HTTPS and gRPC listeners.
@@ -69,7 +74,7 @@ struct ListenerSettings {
     grpc_from_files: Option<Arc<ServerConfig>>,
     /// The names in the operator's certificates for HTTPS and gRPC.
     names_in_files: Vec<String>,
-    expiry_times: BTreeMap<String, i64>,
+    file_expiries: BTreeMap<String, Expiry>,
 }
 
 /// TLS files that have been loaded but not yet applied to the listeners.
@@ -89,7 +94,7 @@ impl ListenerFiles {
         }
         Ok(Self {
             settings: ListenerSettings {
-                expiry_times: file_expiry::read(config),
+                file_expiries: file_expiry::read(config),
                 https_from_files: server_config_from_files("https", &tls.https)?.map(Arc::new),
                 grpc_from_files: server_config_from_files("grpc", &tls.grpc)?.map(Arc::new),
                 grpc_clients: material::client_authorities("grpc", &tls.grpc)?,
@@ -161,7 +166,20 @@ impl StagedTlsFiles<'_> {
 impl ListenerTls {
     /// Returns the expiry of each TLS file as it was loaded, in Unix seconds.
     pub fn expiry_times(&self) -> BTreeMap<String, i64> {
-        self.settings.borrow().expiry_times.clone()
+        self.file_expiries().into_iter().map(|(file, expiry)| (file, expiry.end())).collect()
+    }
+
+    /// Returns the validity of each TLS file as it was loaded.
+    pub fn file_expiries(&self) -> BTreeMap<String, Expiry> {
+        self.settings.borrow().file_expiries.clone()
+    }
+
+    /// Returns the expiry of a client's `auto_encrypt` certificate, or of a server's mesh
+    /// certificate. Only the leaf counts, because it never outlives its issuer.
+    pub fn issued_expiry(&self) -> Option<Expiry> {
+        let issued = self.rpc.issued();
+        let of_client = issued.borrow().as_ref().and_then(|it| Expiry::of(it.chain.get(..1)?));
+        of_client.or_else(|| self.mesh_expiry.load_full().map(Arc::unwrap_or_clone))
     }
 
     /// Loads and applies the configured TLS files, if any.
@@ -273,6 +291,8 @@ impl ListenerTls {
             let for_https = certificate.server_config(now.clients, now.https_min_version);
             match (for_grpc, for_https) {
                 (Ok(for_grpc), Ok(for_https)) => {
+                    let expiry = certificate.chain.get(..1).and_then(Expiry::of);
+                    self.mesh_expiry.store(expiry.map(Arc::new));
                     if grpc {
                         self.grpc.store(Some(Arc::new(for_grpc)));
                     }

@@ -36,7 +36,7 @@ macro_rules! metrics {
 }
 
 metrics! {
-    /// Time until the first of the agent's loaded TLS files expires, including chains and `ca_file`.
+    /// Time until the first of the agent's loaded TLS files expires, including chains and CAs.
     /// Negative after its expiry.
     gauge Seconds "agent.tls.cert.expiry" => AGENT_CERTIFICATE_EXPIRY [];
     /// Duration of HTTP requests, including blocking queries. `path` is the route, with `_` for its
@@ -133,6 +133,12 @@ metrics! {
     counter Count "lictor.streams.rejected" => STREAMS_REJECTED ["kind", "limit"];
     /// Tasks restarted after an unexpected exit.
     counter Count "lictor.task.restarts" => (task::RESTARTS) ["task"];
+    /// Time until the agent's certificate from the mesh CA expires: that of `auto_encrypt`, or of a
+    /// server's gRPC and HTTPS listeners. The agent renews it.
+    gauge Seconds "lictor.tls.issued.expiry" => ISSUED_CERTIFICATE_EXPIRY [];
+    /// The agent's TLS files and issued certificates with less than 14 days and less than a fifth
+    /// of their lifetime left.
+    gauge Count "lictor.tls.overdue" => OVERDUE_CERTIFICATES [];
     /// Live client agents in the datacenter. Servers only.
     gauge Count "members.clients" => MEMBERS_CLIENTS ["datacenter"];
     /// Live servers in the datacenter. Servers only.

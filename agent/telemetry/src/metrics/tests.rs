@@ -104,6 +104,7 @@ metrics.
 | `lictor_operator_catalog_reconcile_seconds` | | Time from a change until its writes finish. |
 | `lictor_operator_controller_failures_total` | `controller` | Controller failures, which are retried. |
 | `lictor_operator_server_keys_end_timestamp_seconds` | | Expiry of the CA for TLS between servers, as Unix time. |
+| `lictor_operator_webhook_certificate_expiry_timestamp_seconds` | | Expiry of the webhook's certificate, as Unix time. |
 ";
 
 fn render_reference_page() -> String {

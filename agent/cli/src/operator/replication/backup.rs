@@ -20,6 +20,7 @@ use lictor_api::{
     },
 };
 use lictor_runtime::files::open_private_file;
+use serde_json::Value;
 
 use crate::{config::entry_file::reject_duplicates, output};
 
@@ -72,10 +73,22 @@ pub(super) fn save(path: &Path, entries: Vec<ConfigEntry>) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Returns whether `text` has the form that [`save`] writes. Only stored entries have an index.
+/// Returns whether `text` has the layout, order and indexes that [`save`] writes.
+///
+/// COMPAT: backups have no marker. That of a datacenter without entries is `[]` and a newline.
 pub(super) fn is_backup(text: &str) -> bool {
-    let entries = serde_json::from_str::<Vec<serde_json::Value>>(text);
-    entries.is_ok_and(|entries| entries.iter().all(|it| it["ModifyIndex"].as_u64() > Some(0)))
+    let Ok(entries) = serde_json::from_str::<Vec<Value>>(text) else { return false };
+    let Ok(formatted) = serde_json::to_string_pretty(&entries) else { return false };
+    // Escape sequences and floats may change in a round trip, so only the layout is compared.
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    text.ends_with('\n')
+        && text.lines().map(indent).eq(formatted.lines().map(indent))
+        && entries.iter().all(|it| it["ModifyIndex"].as_u64() > Some(0))
+        && entries.iter().map(|it| kind_rank(it["Kind"].as_str().unwrap_or_default())).is_sorted()
+}
+
+fn kind_rank(kind: &str) -> usize {
+    KIND_ORDER.iter().position(|it| *it == kind).unwrap_or(KIND_ORDER.len())
 }
 
 fn write_new_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -117,10 +130,7 @@ fn entry_problem(entry: &ConfigEntry) -> Option<String> {
 pub(super) fn in_restore_order(entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
     let positions = destinations_first(&entries);
     let mut entries = Vec::from_iter(positions.into_iter().zip(entries));
-    entries.sort_by_cached_key(|(position, entry)| {
-        let rank = KIND_ORDER.iter().position(|kind| *kind == entry.kind());
-        (rank.unwrap_or(KIND_ORDER.len()), *position)
-    });
+    entries.sort_by_cached_key(|(position, entry)| (kind_rank(entry.kind()), *position));
     entries.into_iter().map(|(_, entry)| entry).collect()
 }
 
@@ -153,7 +163,7 @@ fn destinations_first(entries: &[ConfigEntry]) -> Vec<usize> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
     use crate::config::entry_file::{self, EntryFile};
@@ -229,5 +239,28 @@ mod tests {
     fn default_path_stays_in_the_working_directory() {
         let path = default_path("../dc-2");
         assert!(path.to_str().unwrap().starts_with("config-entries-___dc-2-2"), "{path:?}");
+    }
+
+    #[test]
+    fn only_the_saved_form_is_a_backup() {
+        let defaults =
+            json!({"Kind": PROXY_DEFAULTS, "Name": "global", "Config": {"a": "\u{e123}"}});
+        let entries = [failover("a", "b"), defaults].map(stored);
+        let dir = tempfile::tempdir().unwrap();
+        for count in 0..=entries.len() {
+            let path = dir.path().join(count.to_string());
+            save(&path, entries[..count].to_vec()).unwrap();
+            assert!(is_backup(&entry_file::load(path.to_str().unwrap()).unwrap()), "{count}");
+        }
+        let api_response = json!([entries[0]]);
+        for text in [
+            "[]".to_owned(),
+            format!("{api_response}\n"),
+            format!("{api_response:#}\n").replace("  ", "    "),
+            format!("{:#}\n", json!(entries)),
+            format!("{:#}\n", json!([failover("a", "b")])),
+        ] {
+            assert!(!is_backup(&text), "{text}");
+        }
     }
 }

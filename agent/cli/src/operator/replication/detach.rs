@@ -51,7 +51,8 @@ this command, it configures its sidecars without them.
 With -restore, the command then makes the config entries equal to the file that lictor operator
 replication follow saved. It writes the saved entries and deletes all others. The token must be able
 to read and write all entries. If the restore stops early, run the command again to continue.
-It first lists the changes and saves the current entries. Any other file needs a confirmation.
+It first lists the changes and saves the current entries. If the file is not in the format that
+follow saves, the command asks for confirmation, or needs -yes. An empty backup deletes all entries.
 
 To promote the datacenter to the primary, see docs/operations/replication.md.
 
