@@ -114,7 +114,7 @@
         {#if settings.acls}
           {#if session.token}
             <p class="quiet cut">
-              {#await who(session.token)}Logged in{:then name}Logged in as {name}{:catch}Logged in{/await}
+              {#await who(session.token)}Logged in{:then name}Logged in as <span title={name}>{name}</span>{:catch}Logged in{/await}
             </p>
             <button type="button" class="link" onclick={logout}>Log out</button>
           {:else}
@@ -171,7 +171,7 @@
     position: sticky;
     top: 0;
     display: grid;
-    grid-template-rows: auto 1fr;
+    grid-template: auto 1fr / minmax(0, 1fr);
     gap: 12px;
     height: 100dvh;
     padding: 18px 12px;

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 
 import { afterAll, expect, test } from 'vitest';
 
-import { close, end, isAccessible, open, shoot, start } from './support';
+import { close, end, hideProxyProblems, isAccessible, open, shoot, start } from './support';
 
 const MARKUP = '<b>bold</b>';
 
@@ -55,6 +55,7 @@ test('a gateway appears with its routes, statuses and backends, and without its 
   await route.getByRole('link', { name: 'web' }).click();
   await page.getByText('Exposed by edge (denied by intentions)').waitFor();
   await page.getByRole('link', { name: 'Connections' }).click();
+  await hideProxyProblems(page);
   await page.getByRole('button', { name: 'Explain' }).click();
   await page.getByRole('dialog').getByText('port 8080 (HTTP), host shop.example.com, route shop/1').waitFor();
   await page.getByRole('dialog').getByText('edge does not reach web: the intention').waitFor();
@@ -110,7 +111,7 @@ test('terminating gateways and mesh gateways appear as hops, with their services
 
   await page.goto(`${agent.url}/ui/dc1/services`);
   await page.getByRole('row').filter({ hasText: 'mesh gateway' }).getByRole('link', { name: 'border' }).click();
-  await page.getByRole('row', { name: 'passing 127.0.0.1:8444 192.0.2.7:443' }).waitFor();
+  await page.getByRole('row', { name: 'unknown 127.0.0.1:8444 192.0.2.7:443' }).waitFor();
   await page.getByText('No status report.').waitFor();
   await shoot(page, 'mesh-gateway');
   await close(page);

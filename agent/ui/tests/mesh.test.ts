@@ -114,7 +114,7 @@ test('the instance page shows checks, upstreams and the sidecar report', async (
   await rowOf(page, 'japan-app').getByText('allow', { exact: true }).waitFor();
   await rowOf(page, 'japan-app').getByText('1 of 1').waitFor();
   await fact(page, 'Version').getByText(version).waitFor();
-  await fact(page, 'Certificate').getByText(/^Expires in/).waitFor();
+  await fact(page, 'Mesh certificate').getByText(/^Expires in/).waitFor();
   await deny();
   await rowOf(page, 'japan-app').getByText('deny', { exact: true }).waitFor();
 
@@ -158,7 +158,7 @@ test('the instance page shows what is failing, missing or out of date', async ()
   const json = { Version: '0.1.0', CertificateExpiresAt: past, ReportedAt: past, Failures: [] };
   await page.route('**/v1/internal/ui/sidecar/**', (route) => route.fulfill({ json }));
   await page.reload();
-  await fact(page, 'Certificate').getByText(/^Expired/).waitFor();
+  await fact(page, 'Mesh certificate').getByText(/^Expired/).waitFor();
   await fact(page, 'Last report').getByText('Overdue').waitFor();
 
   await agent.ask('/v1/catalog/deregister', { Node: 'other' });

@@ -76,14 +76,15 @@ test('a line of the topology is denied and allowed, and the mesh follows', async
   await page.getByRole('button', { name: 'Change corp-app to japan-app' }).click();
   await page.getByRole('button', { name: 'Deny', exact: true }).click();
   await page.getByRole('button', { name: 'Deny connections' }).click();
-  await page.getByRole('button', { name: 'corp-app to japan-app: denied' }).waitFor();
+  // A horizontal line has no height, so Playwright considers it hidden.
+  await page.getByRole('button', { name: 'corp-app to japan-app: denied' }).waitFor({ state: 'attached' });
   await until('the chain to break', async () => (await answer()) !== 'HashiCorp Japan');
   await page.getByRole('button', { name: 'Explain' }).click();
   await page.getByText('corp-app does not reach japan-app: the intention corp-app → japan-app (exact match, precedence 9) denies it').waitFor();
   await page.getByRole('button', { name: 'Close' }).click();
   await shoot(page, 'topology-denied');
   await page.getByRole('button', { name: 'Allow', exact: true }).click();
-  await page.getByRole('button', { name: 'corp-app to japan-app: allowed' }).waitFor();
+  await page.getByRole('button', { name: 'corp-app to japan-app: allowed' }).waitFor({ state: 'attached' });
   await until('the chain to answer', async () => (await answer()) === 'HashiCorp Japan');
   await page.getByRole('link', { name: /^hashi-app;/ }).click();
   await page.getByRole('heading', { name: 'Topology of hashi-app' }).waitFor();

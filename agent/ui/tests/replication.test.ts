@@ -149,3 +149,12 @@ test('a single datacenter, an older agent and a token without access show nothin
   }
   await close(page);
 });
+
+test("a secondary's graph omits intentions without a local end", async () => {
+  for (const Name of ['web', 'elsewhere']) await agent.ask('/v1/config', { Kind: 'service-intentions', Name, Sources: [{ Name: 'batch', Action: 'allow' }] });
+  const page = await open(agent, '/ui/dc1/topology');
+  await page.getByText('3 services, 2 connections.').waitFor();
+  await load(page, 'topology', { dc1: FOLLOWING });
+  await page.getByText('2 services, 1 connection.').waitFor();
+  await close(page);
+});

@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
-import { close, end, isAccessible, open, shoot, start, type Agent } from './support';
+import { close, end, hideProxyProblems, isAccessible, open, shoot, start, type Agent } from './support';
 
 const JWT = { Providers: [{ Name: 'login' }] };
 
@@ -74,6 +74,7 @@ test('a connection with L7 permissions is drawn as allowed, and its permissions 
   await page.getByRole('button', { name: 'Change web to api' }).click();
   await page.getByText('Deny requests whose path starts with "/private"').waitFor();
   await shoot(page, 'topology-permissions');
+  await hideProxyProblems(page);
   await page.getByRole('button', { name: 'Explain' }).click();
   for (const text of ['web reaches api.', '10% to subset v2 of api', 'allows some requests: permission 1 denies']) {
     await page.getByRole('dialog').getByText(text).waitFor();
@@ -85,6 +86,7 @@ test('the topology and explain follow a redirect to the intentions of its target
   const page = await open(agent, '/ui/dc1/topology');
   await page.getByRole('button', { name: 'web to db: denied' }).waitFor({ state: 'attached' });
   await page.getByRole('button', { name: 'Change web to db' }).click();
+  await hideProxyProblems(page);
   await page.getByRole('button', { name: 'Explain' }).click();
   await page.getByText(/^web does not reach legacy: .* denies calls to db/).waitFor();
   await close(page);

@@ -78,6 +78,7 @@ test('a mesh of two hundred services can be read: whole, searched, and around on
   await fill(it, services, (at) => (at === 30 ? 'critical' : 'passing'));
   await it.ask('/v1/connect/intentions/exact?source=*&destination=store-3', { SourceType: 'consul', Action: 'deny' });
   const page = await open(it, '/ui/dc1/topology');
+  await page.getByRole('button', { name: 'All services' }).click();
   await page.getByRole('group', { name: /^200 services and/ }).waitFor();
   await isAccessible(page, 'a large mesh');
   await shoot(page, 'topology-200');

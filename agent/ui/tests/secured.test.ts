@@ -66,3 +66,13 @@ test('the overview says when a token can read only a part of the cluster', async
   await shoot(page, 'overview-partial');
   await close(page);
 });
+
+test('a long token name leaves the datacenter selector inside the sidebar', async () => {
+  const page = await open(agent, '/ui/');
+  await page.route('**/v1/catalog/datacenters*', (route) => route.fulfill({ json: ['dc1', 'dc2'] }));
+  await logIn(page, 'Log in', ROOT);
+  await page.getByText('Logged in as Initial Management Token').waitFor();
+  const selector = (await page.getByLabel('Datacenter').boundingBox())!;
+  expect(selector.x + selector.width).toBeLessThan((await page.getByRole('banner').boundingBox())!.width);
+  await close(page);
+});

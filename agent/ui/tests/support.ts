@@ -131,6 +131,11 @@ export async function open(agent: Agent, path: string, options: BrowserContextOp
   return page;
 }
 
+/** For proxies that exist only in the catalog, which the servers report as disconnected. It replaces the traffic with an empty report. */
+export async function hideProxyProblems(page: Page) {
+  await page.route('**/v1/internal/traffic*', (route) => route.fulfill({ json: { Seconds: 60, Rows: [], Coverage: { SilentProxies: [] } } }));
+}
+
 export async function close(page: Page & { problems: string[] }) {
   await page.context().close();
   expect(page.problems).toEqual([]);

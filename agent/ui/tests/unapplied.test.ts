@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
-import { close, end, isAccessible, open, shoot, start, type Agent } from './support';
+import { close, end, hideProxyProblems, isAccessible, open, shoot, start, type Agent } from './support';
 
 const NO_PEERING = 'exported-services entries are stored but not applied: lictor has no peering';
 const PARTLY_APPLIED = { Kind: 'service-defaults', Name: 'web', BalanceInboundConnections: 'exact_balance' };
@@ -23,6 +23,8 @@ afterAll(end);
 
 test('the overview does not call a dev agent secure', async () => {
   const page = await open(agent, '/ui/dc1/overview');
+  await hideProxyProblems(page);
+  await page.reload();
   await page.getByText('All health checks are passing. This agent runs in dev mode, which is not secure.').waitFor();
   await close(page);
 });

@@ -9,6 +9,7 @@ import { isPod, withoutIdentityOnly } from './instance';
 import { describeDestination } from './linked-services';
 import { fold, type Decision } from './mesh';
 import { splitName, upstreamReference } from './namespace';
+import { proxyFindings, verdictOf } from './proxy-problems';
 import { authorizationFindings, destinationShare, hopFindings, routeFindings } from './route-findings';
 import { allSplits, isLocalTarget, type IntentionDecision, type RouteExplanation } from './routes';
 import { sourceFinding, TRAFFIC_SUBJECT, trafficFindings } from './traffic-findings';
@@ -75,13 +76,19 @@ export function explain(facts: Facts): Finding[] {
       add('warning', 'upstream', text, `add destination_name = "${destination}" to its upstreams`);
     }
   }
+  const problems = problemsOnPath(facts);
+  steps.push(...proxyFindings([...new Set([...problems.sending, ...problems.receiving])]));
   if (routing?.Gateway?.IsOutsideMesh) return [...steps, ...outsideMeshFindings(routing, facts), ...trafficFindings(facts.traffic, source, destination)];
   const share = destinationShare(routing, destination);
   if (share === 'all') steps.push(...destinationFindings(facts));
   // A name that routes to other services needs no registration of its own, and those services can still respond.
   else if (share === 'part' && facts.instances?.length) steps.push(...destinationFindings(facts).map(atMostWarning));
   if (routing) steps.push(...hopFindings(routing), ...routeFindings(routing, facts));
-  steps.push(...authorizationFindings(routing, facts, connectionDecision(facts.decision)));
+  // The receiving proxy enforces a deny, so the deny is uncertain if the state of that proxy is unknown.
+  const isUncertain = problems.receiving.some((problem) => !problem.Port && !problem.Caller && !problem.Upstream && verdictOf(problem) === 'unknown');
+  for (const step of authorizationFindings(routing, facts, connectionDecision(facts.decision))) {
+    steps.push(isUncertain && step.subject === 'intention' && step.verdict === 'broken' ? { ...step, verdict: 'unknown' } : step);
+  }
   for (const entry of facts.unapplied.filter((entry) => affects(entry, source, destination))) {
     add('warning', 'config entry', `${entry.Kind}/${entry.Name}: ${entry.Warning}`);
   }
@@ -92,6 +99,24 @@ export function explain(facts: Facts): Finding[] {
   // Traffic comes last, so that the summary prefers a cause to its symptom.
   steps.push(...trafficFindings(facts.traffic, source, destination));
   return steps;
+}
+
+/** Selects the problems of the local proxies that the calls pass. It must match agent/cli/src/explain/proxies.rs. */
+function problemsOnPath({ source, destination, routing, traffic }: Facts) {
+  const problems = (traffic?.kind === 'current' && traffic.summary.Problems) || [];
+  const ports = routing?.Gateway?.Routes.map((route) => route.Listener.Port) ?? [];
+  // Without visible routes, any listener may lead to the destination.
+  const isUsed = (port: number | null) => port === null || !ports.length || ports.includes(port);
+  const targets = routing && allSplits(routing).flatMap((split) => split.Targets);
+  const hops = targets?.flatMap(({ Service, Datacenter, Gateways = [] }) => [{ Name: Service, Datacenter }, ...Gateways]);
+  const receivers = hops?.filter((hop) => !hop.Datacenter).map((hop) => fold(hop.Name)) ?? [fold(destination)];
+  const relevant = problems.filter(({ Upstream }) => !Upstream || [fold(destination), ...receivers].includes(fold(Upstream)));
+  // The upstream of a terminating gateway is its linked service.
+  const inbound = relevant.filter(({ Service, Caller, Upstream }) => (!Caller || fold(Caller) === fold(source)) && (!Upstream || fold(Service) !== fold(destination)));
+  return {
+    sending: relevant.filter(({ Service, Port, Caller }) => fold(Service) === fold(source) && !Caller && isUsed(Port)),
+    receiving: inbound.filter(({ Service }) => receivers.includes(fold(Service))),
+  };
 }
 
 /** Returns the `Datacenter` of the source's upstream, for a connection that ends in `reached`. Both are empty for the local datacenter. */

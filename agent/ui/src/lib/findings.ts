@@ -68,4 +68,4 @@ export function findings(
 const RANK = { broken: 0, unknown: 1, warning: 2, ok: 3 };
 
 /** The worst first. */
-export const byVerdict = (a: Finding, b: Finding) => RANK[a.verdict] - RANK[b.verdict];
+export const byVerdict = (a: Pick<Finding, 'verdict'>, b: Pick<Finding, 'verdict'>) => RANK[a.verdict] - RANK[b.verdict];

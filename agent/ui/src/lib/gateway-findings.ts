@@ -65,7 +65,7 @@ function instanceFinding({ Kind, KubernetesGateway }: GatewayExplanation, instan
   const healthy = own.filter((one) => worstStatus(one.Checks) !== 'critical').length;
   const mend = KubernetesGateway ? `find out why no pod is ready: ${describeCommand('gateway', KubernetesGateway)}` : `start it: ${startCommand(Kind, source)}`;
   if (!healthy) return finding('broken', 'gateway', `${source} has no healthy instance`, mend);
-  return finding('ok', 'gateway', `${healthy} of ${plural(own.length, 'instance')} of ${source} ${healthy === 1 ? 'is' : 'are'} healthy`);
+  return finding('ok', 'gateway', `${healthy} of ${plural(own.length, 'instance')} of ${source} ${healthy === 1 ? 'has' : 'have'} no critical health check`);
 }
 
 function listenerFindings(gateway: GatewayExplanation, call: Call) {

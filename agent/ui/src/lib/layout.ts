@@ -1,144 +1,138 @@
-// Places services in columns, each to the right of those that call it, so that calls are read from
-// left to right. Pure: names and calls in, coordinates out.
+// Places the graph's boxes with dagre, and routes the lines between them.
 //
-// As Sugiyama's method: calls that close a cycle are turned around, the longest path decides the
-// column, and a few sweeps put each service near the middle of its neighbors.
+// All boxes of a column have the same width, and dagre reserves a lane in each column that a line crosses.
+// A line is horizontal in its lanes and bends only between columns, so it never passes behind a box.
+
+import { Graph, layout } from '@dagrejs/dagre';
+
+import type { Curve, Point } from './edge-labels';
+import { keyOf } from './format';
 
 export type Call = { from: string; to: string };
 
-export type Layout = {
-  /** The middle of the left side of each service. */
-  places: Map<string, { x: number; y: number }>;
-  width: number;
+export type GraphShape = { boxes: { name: string; height: number }[]; calls: Call[]; rowGap: number };
+
+/** The part of a layout that does not depend on the screen's width. */
+export type Columns = {
+  boxes: Map<string, { column: number; top: number }>;
+  /** The vertical position of each call in the columns between its ends, keyed by `callKey`. */
+  lanes: Map<string, number[]>;
+  count: number;
   height: number;
 };
 
-/** `most` is how many services a column holds; more stand side by side. */
-export type Size = { width: number; height: number; across: number; down: number; most?: number };
+export type Layout = {
+  /** The top left corner of each box. */
+  corners: Map<string, Point>;
+  width: number;
+  height: number;
+  /** Returns the line of a call. `start` and `end` are distances from the tops of its two boxes. */
+  route: (call: Call, start: number, end: number) => Curve[];
+};
 
-const SWEEPS = 8;
+/** Width in pixels of a line from a box to itself. The gap between columns must be wider. */
+export const LOOP_WIDTH = 28;
+const ARROW_LENGTH = 5;
+const LANE_GAP = 12;
 
-/** `extraHeight` extends a service's box downward. Its place stays at the middle of the regular box. */
-export function layout(names: string[], calls: Call[], size: Size, extraHeight = (_name: string) => 0): Layout {
-  const known = new Set(names);
-  const inside = calls.filter(({ from, to }) => from !== to && known.has(from) && known.has(to));
-  const columns = order(names, levels(names, inside), inside).flatMap((column) => fold(column, size.most));
-  const step = (name: string) => size.height + extraHeight(name) + size.down;
-  const heights = columns.map((column) => column.reduce((sum, name) => sum + step(name), -size.down));
-  const height = Math.max(size.height, ...heights);
-  const places = new Map<string, { x: number; y: number }>();
-  columns.forEach((column, index) => {
-    let top = (height - heights[index]!) / 2;
-    for (const name of column) {
-      places.set(name, { x: index * (size.width + size.across), y: top + size.height / 2 });
-      top += step(name);
-    }
-  });
-  return { places, width: Math.max(1, columns.length) * (size.width + size.across) - size.across, height };
-}
+/** dagre blocks the page. The calls limit the cost of its ranking, and the slots that of its later phases.
+    Each box takes one slot, and each call takes one in every column and gap that it crosses. */
+const MAX_CALLS = 600;
+const MAX_SLOTS = 1500;
 
-/** Moves the columns apart to fill `available` pixels, up to a gap of `maxGap`. */
-export function widen(plan: Layout, size: Size, available: number, maxGap: number): Layout {
-  const step = size.width + size.across;
-  const gaps = (plan.width - size.width) / step;
-  if (!gaps || available <= plan.width) return plan;
-  const extra = Math.min(maxGap - size.across, Math.floor((available - plan.width) / gaps));
-  const places = new Map([...plan.places].map(([name, { x, y }]) => [name, { x: x + (x / step) * extra, y }]));
-  return { places, width: plan.width + gaps * extra, height: plan.height };
-}
+class TooDenseError extends Error {}
 
-/** Rearranges a layout into a single column for narrow screens. Callers stay above the services they call. */
-export function singleColumn(wide: Layout, size: Size, extraHeight = (_name: string) => 0): Layout {
-  const places = new Map<string, { x: number; y: number }>();
-  let top = 0;
-  for (const [name] of [...wide.places].sort(([, a], [, b]) => a.x - b.x || a.y - b.y)) {
-    places.set(name, { x: 0, y: top + size.height / 2 });
-    top += size.height + extraHeight(name) + size.down;
+const callKey = ({ from, to }: Call) => keyOf(from, to);
+const reverseKey = ({ from, to }: Call) => keyOf(to, from);
+
+/** Puts callers to the left of their destinations. Returns `undefined` if the graph is too dense. */
+export function assignColumns({ boxes, calls, rowGap }: GraphShape): Columns | undefined {
+  // The two directions of a pair share their lanes.
+  const pairs = new Map<string, Call>();
+  for (const call of calls) if (call.from !== call.to && !pairs.has(reverseKey(call))) pairs.set(callKey(call), call);
+  if (!boxes.length || pairs.size > MAX_CALLS) return undefined;
+  // dagre uses IDs as object keys, which is unsafe for a service name such as `constructor`.
+  const ids = new Map(boxes.map(({ name }, index) => [name, `box${index}`]));
+  const graph = new Graph().setGraph({ rankdir: 'LR', nodesep: rowGap, edgesep: LANE_GAP });
+  for (const { name, height } of boxes) graph.setNode(ids.get(name)!, { width: 100, height });
+  for (const { from, to } of pairs.values()) graph.setEdge(ids.get(from)!, ids.get(to)!, {});
+  if (!runDagre(graph)) return undefined;
+
+  const placed = boxes.map((box) => ({ ...(graph.node(ids.get(box.name)!) as Point), ...box }));
+  const centers = [...new Set(placed.map(({ x }) => x))].sort((a, b) => a - b);
+  const lanes = new Map<string, number[]>();
+  for (const call of pairs.values()) {
+    const points: Point[] = graph.edge(ids.get(call.from)!, ids.get(call.to)!).points;
+    const positions = points.slice(1, -1).filter(({ x }) => centers.includes(x)).map(({ y }) => y);
+    lanes.set(callKey(call), positions).set(reverseKey(call), positions.map((y) => y + LANE_GAP / 3).reverse());
   }
-  return { places, width: size.width + size.across, height: Math.max(size.height, top - size.down) };
-}
-
-/** Deals a column that is too tall into several, each from top to bottom. */
-function fold(column: string[], most = Infinity): string[][] {
-  const count = Math.ceil(column.length / most) || 1;
-  return Array.from({ length: count }, (_, part) => column.filter((_, at) => at % count === part));
-}
-
-/** The column of each service: the length of the longest way to it. */
-function levels(names: string[], calls: Call[]): Map<string, number> {
-  const out = group(calls, 'from');
-  const level = new Map<string, number>();
-  const finished: string[] = [];
-  const state = new Map<string, 'open' | 'done'>();
-  const back = new Set<Call>();
-  // Services that none calls come first: else a cycle would begin in the middle.
-  const called = new Set(calls.map((call) => call.to));
-  const starts = [...names.filter((name) => !called.has(name)), ...names];
-  for (const start of starts) {
-    if (state.has(start)) continue;
-    const stack = [{ name: start, at: 0 }];
-    state.set(start, 'open');
-    while (stack.length) {
-      const top = stack.at(-1)!;
-      const call = out.get(top.name)?.[top.at];
-      top.at += 1;
-      if (!call) {
-        state.set(top.name, 'done');
-        finished.push(top.name);
-        stack.pop();
-      } else if (state.get(call.to) === 'open') {
-        back.add(call);
-      } else if (!state.has(call.to)) {
-        state.set(call.to, 'open');
-        stack.push({ name: call.to, at: 0 });
-      }
-    }
-  }
-  for (const name of finished.reverse()) {
-    const own = level.get(name) ?? 0;
-    level.set(name, own);
-    for (const call of out.get(name) ?? []) {
-      if (!back.has(call)) level.set(call.to, Math.max(level.get(call.to) ?? 0, own + 1));
-    }
-  }
-  return level;
-}
-
-/** The services of each column from top to bottom. */
-function order(names: string[], level: Map<string, number>, calls: Call[]): string[][] {
-  const columns: string[][] = [];
-  for (const name of names) (columns[level.get(name) ?? 0] ??= []).push(name);
-  const [out, into] = [group(calls, 'from'), group(calls, 'to')];
-  const place = new Map<string, number>();
-  const number = (column: string[]) => {
-    column.forEach((name, at) => place.set(name, (at + 0.5) / column.length));
+  // dagre's own bounds omit the lanes.
+  const extents = [...placed.flatMap(({ y, height }) => [y - height / 2, y + height / 2]), ...[...lanes.values()].flat()];
+  const origin = Math.min(...extents);
+  return {
+    boxes: new Map(placed.map(({ name, x, y, height }) => [name, { column: centers.indexOf(x), top: y - height / 2 - origin }])),
+    lanes: new Map([...lanes].map(([key, positions]) => [key, positions.map((y) => y - origin)])),
+    count: centers.length,
+    height: Math.max(...extents) - origin,
   };
-  columns.forEach(number);
-  for (let sweep = 0; sweep < SWEEPS; sweep += 1) {
-    const isForward = sweep % 2 === 0;
-    for (const column of isForward ? columns : [...columns].reverse()) {
-      const wanted = new Map(
-        column.map((name) => {
-          const near = isForward
-            ? (into.get(name) ?? []).map((call) => call.from)
-            : (out.get(name) ?? []).map((call) => call.to);
-          const sum = near.reduce((sum, other) => sum + place.get(other)!, 0);
-          return [name, near.length ? sum / near.length : place.get(name)!];
-        }),
-      );
-      column.sort((a, b) => wanted.get(a)! - wanted.get(b)! || (a < b ? -1 : 1));
-      number(column);
-    }
-  }
-  return columns;
 }
 
-function group(calls: Call[], by: 'from' | 'to') {
-  const groups = new Map<string, Call[]>();
-  for (const call of calls) {
-    const calls = groups.get(call[by]);
-    if (calls) calls.push(call);
-    else groups.set(call[by], [call]);
+/** The slots are known only after the ranking, and only an exception stops dagre at that point. */
+function runDagre(graph: Graph) {
+  try {
+    layout(graph, {
+      useDynamic: false,
+      customOrder(ranked, order) {
+        if (ranked.nodeCount() > MAX_SLOTS) throw new TooDenseError();
+        order(ranked, {});
+      },
+    });
+    return true;
+  } catch (error) {
+    if (error instanceof TooDenseError) return false;
+    throw error;
   }
-  return groups;
+}
+
+/** Returns a curve that is horizontal at both ends. */
+const bend = (start: Point, end: Point, x = (start.x + end.x) / 2): Curve => [start, { x, y: start.y }, { x, y: end.y }, end];
+
+export function columnLayout({ boxes, lanes, count, height }: Columns, boxWidth: number, gap: number): Layout {
+  const step = boxWidth + gap;
+  function route(call: Call, start: number, end: number) {
+    const [from, to] = [boxes.get(call.from)!, boxes.get(call.to)!];
+    const direction = to.column < from.column ? -1 : 1;
+    const exit = from.column * step + (direction > 0 ? boxWidth : 0);
+    if (from === to) return [bend({ x: exit, y: from.top + start - 8 }, { x: exit + ARROW_LENGTH, y: from.top + start + 8 }, exit + LOOP_WIDTH)];
+    // A backward line runs lower, so that it does not cover the forward line of the same pair.
+    const shift = direction < 0 ? 7 : 0;
+    const points = [{ x: exit, y: from.top + start + shift }];
+    const advance = (distance: number, y: number) => points.push({ x: points.at(-1)!.x + direction * distance, y });
+    for (const y of lanes.get(callKey(call))!) {
+      advance(gap, y);
+      advance(boxWidth, y);
+    }
+    advance(gap - ARROW_LENGTH, to.top + end + shift);
+    return points.slice(1).map((point, index) => bend(points[index]!, point));
+  }
+  const corners = new Map([...boxes].map(([name, { column, top }]) => [name, { x: column * step, y: top }]));
+  return { corners, width: count * step - gap, height, route };
+}
+
+/** Stacks the boxes in their given order, with all lines in a gutter on the right. It takes linear time. */
+export function stackLayout(boxes: GraphShape['boxes'], boxWidth: number, gutter: number, rowGap: number): Layout {
+  const corners = new Map<string, Point>();
+  let top = 0;
+  for (const { name, height } of boxes) {
+    corners.set(name, { x: 0, y: top });
+    top += height + rowGap;
+  }
+  function route({ from, to }: Call, start: number, end: number) {
+    // Lines leave lower than they arrive, so that the two directions do not overlap.
+    const [exit, entry] = [corners.get(from)!.y + start + 7, corners.get(to)!.y + end - 7];
+    const distance = Math.abs(exit - entry);
+    const apex = boxWidth + (1.3 * gutter * distance) / (0.6 * gutter + distance);
+    return [bend({ x: boxWidth, y: exit }, { x: boxWidth + ARROW_LENGTH, y: entry }, apex)];
+  }
+  return { corners, width: boxWidth + gutter, height: Math.max(0, top - rowGap), route };
 }

@@ -10,6 +10,7 @@ class LiveReplication {
   statuses = $state.raw(NO_STATUSES);
   /** The report of the selected datacenter, if it is federated. */
   report = $derived(this.statuses.get(router.datacenter)?.report);
+  isSecondary = $derived(!!this.report && this.report.Role !== 'primary');
 }
 
 /** Polls replication reports while the calling component is shown. */

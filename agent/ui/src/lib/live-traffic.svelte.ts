@@ -3,16 +3,21 @@
 import { untrack } from 'svelte';
 
 import { ask, json } from './api';
-import type { ObservedPair } from './mesh';
+import { combineHealth, type Health } from './health';
+import { fold, worst, type ObservedPair } from './mesh';
+import { problemsByService } from './proxy-problems';
 import { router } from './router.svelte';
 import { session } from './session.svelte';
-import { graphTraffic, observedPairs, TRAFFIC_PATH, type TrafficSummary } from './traffic';
+import { failingDestinations, graphTraffic, observedPairs, TRAFFIC_PATH, type TrafficSummary } from './traffic';
 import { pollTraffic, type TrafficState } from './traffic-poll';
 import { seen } from './turns';
+import type { Summary } from './types';
 
 export type TrafficQuery = { service?: string; history?: boolean; intervalMs?: number };
 
 const DEFAULT_INTERVAL_MS = 2000;
+/** For pages that often stay open, because each read makes all sidecars report. */
+export const SLOW_INTERVAL_MS = 10_000;
 
 class LiveTraffic {
   state = $state.raw<TrafficState>({ kind: 'loading' });
@@ -22,6 +27,35 @@ class LiveTraffic {
   // A string compares by value, so a poll with the same pairs does not recompute edges and layouts.
   #serializedPairs = $derived(JSON.stringify(observedPairs(this.rows)));
   pairs = $derived(JSON.parse(this.#serializedPairs) as ObservedPair[]);
+  problems = $derived(this.summary?.Problems ?? []);
+  failingDestinations = $derived(failingDestinations(this.rows));
+  #problemsByService = $derived(problemsByService(this.problems));
+
+  /** Returns the problems of a service's proxies, most severe first, or `undefined` while they are unavailable. */
+  problemsOf(service: string) {
+    if (this.state.kind === 'loading' || this.state.kind === 'failed') return undefined;
+    return this.#problemsByService.get(fold(service)) ?? [];
+  }
+
+  /** For a sidecar, `identity` is the service that it represents. */
+  healthOf(service: Summary, identity = service.Name) {
+    const problems = this.problemsOf(identity) ?? (service.Kind || service.ConnectedWithProxy ? undefined : []);
+    return combineHealth(worst(service), problems, this.failingDestinations.has(fold(service.Name)));
+  }
+
+  /** A box of the graph can lack a registration, such as a service in another datacenter. */
+  boxHealth(name: string, services: Map<string, Summary>): Health {
+    const service = services.get(name);
+    const health = service ? this.healthOf(service) : combineHealth('passing', this.problemsOf(name), this.failingDestinations.has(name));
+    // A sidecar has no box of its own. The service summary does not link it, so this relies on its default name.
+    const isSidecarCritical = services.get(`${name}-sidecar-proxy`)?.Instances.Critical;
+    return isSidecarCritical && health.state !== 'critical' ? { state: 'critical', word: 'sidecar critical' } : health;
+  }
+
+  /** Returns the status of one sidecar or gateway instance. `checks` is the worst status of its health checks. */
+  proxyHealth(service: string, node: string, id: string, checks: string) {
+    return combineHealth(checks, this.problemsOf(service)?.filter((problem) => problem.Node === node && problem.ProxyID === id));
+  }
 
   /** Discards the figures. `unsupported` is kept, so that the Traffic tab stays hidden on pages that do not poll. */
   reset() {

@@ -20,6 +20,9 @@ export const SIDECAR = `connect {
   }
 }`;
 
+/** Every datacenter registers its servers under this name. They are not in the mesh. */
+const SERVERS_SERVICE = 'consul';
+
 export type Decision = {
   /** Whether any traffic is allowed. Absent if that is not known. */
   allows?: boolean;
@@ -113,6 +116,16 @@ export type Edge = {
 /** Returns the lowercase names of an edge's ends and gateways. */
 export const nodesOf = ({ from, to, gateways = [] }: Edge) => [from, ...gateways, to].map(fold);
 
+/** Maps the lowercase names of all ends and gateways to their spelling. */
+export const namesOf = (edges: Edge[]) => new Map(edges.flatMap(({ from, to, gateways = [] }) => [from, ...gateways, to]).map((name) => [fold(name), name]));
+
+/** Returns the lines of an edge. A service with both sidecars and a gateway also has a direct line. */
+export function legsOf({ from, to, gateways = [] }: Edge, services: Map<string, Summary>) {
+  const legs = gateways.flatMap((gateway) => [{ from, to: gateway }, { from: gateway, to }]);
+  if (!legs.length || services.get(fold(to))?.ConnectedWithProxy) legs.push({ from, to });
+  return legs.map((leg) => ({ from: fold(leg.from), to: fold(leg.to) }));
+}
+
 export const distinctNames = (names: string[]) => [...new Map(names.map((name) => [fold(name), name])).values()];
 
 /** Adds the gateways that link each destination, and those that calls have used. */
@@ -132,7 +145,8 @@ function dialedReferences({ UpstreamDatacenters: datacenters = {} }: Summary, up
 
 /** Returns the connections to the targets of each upstream and gateway backend, the observed ones, and one for each allow intention without `*`.
     A namespace wildcard stays one node, because an edge for each pair of its services would be quadratic.
-    Only the service `focus` gets its own edges for the wildcards that include it. */
+    Only the service `focus` gets its own edges for the wildcards that include it.
+    A secondary datacenter has the intentions of all datacenters, so it omits those without a local end. */
 export function edges(
   services: Summary[],
   intentions: Intention[],
@@ -140,6 +154,7 @@ export function edges(
   findTargets: (upstream: string) => string[],
   focus = '',
   observed: ObservedPair[] = [],
+  isSecondary = false,
 ): Edge[] {
   const found = new Map<string, Edge>();
   // Of thousands of intentions a few are about one destination.
@@ -171,10 +186,12 @@ export function edges(
   // An intention must not add a local namesake of a remote service, which would appear as not registered.
   const remoteOnly = new Set([...found.values()].flatMap(({ from, to }) => [from, to]).filter(isRemote).map((end) => fold(serviceOf(end))));
   for (const service of services) remoteOnly.delete(fold(service.Name));
+  const localPatterns = new Set(services.filter((one) => one.Name !== SERVERS_SERVICE).flatMap((one) => patternsMatching(fold(one.Name))));
   for (const one of intentions) {
     const { SourceName: from, DestinationName: to } = one;
     if (from === ANY || to === ANY || !decide([one], from, to, defaultAllow).allows) continue;
     if (remoteOnly.has(fold(from)) || remoteOnly.has(fold(to))) continue;
+    if (isSecondary && !localPatterns.has(fold(from)) && !localPatterns.has(fold(to))) continue;
     add(from, to, false);
     if (!focus || [from, to].map(fold).includes(fold(focus))) continue;
     if (covers(from, focus)) add(focus, to, false);

@@ -4,12 +4,11 @@ import { expect, test } from 'vitest';
 
 import { LABEL_SIZE, placeLabels, type Curve } from './edge-labels';
 import { explain, summary, type Facts } from './explain';
-import { layout, widen } from './layout';
 import { edges } from './mesh';
 import type { Route, Target } from './routes';
-import { graphTraffic, limitSubsets, observedPairs, pairKey, sumHistory, type TrafficRow, type TrafficStatus } from './traffic';
+import { graphTraffic, highestP99, limitSubsets, observedPairs, pairKey, servedRowFinder, sumHistory, sumRows, type TrafficRow, type TrafficStatus } from './traffic';
 import type { TrafficState } from './traffic-poll';
-import { describeEmptyTarget, describeTotals, latency, percent } from './traffic-text';
+import { describeEmptyTarget, describeFailure, describeTotals, latency, percent } from './traffic-text';
 import type { Instance, Intention, Summary } from './types';
 
 /** Returns a row from web to api. */
@@ -27,6 +26,19 @@ test('an edge adds up the last minute of its rows and takes the most severe stat
   expect(label(row('recovered', 60, 5))).toBe('1/s, recovered');
   expect(label(row('ok', 0, 0, { OpenConnections: 3 }))).toBe('3 open');
   expect(label(row('idle', 0))).toBe('idle');
+});
+
+test('hanging calls are named instead of 0% errors', () => {
+  const hanging = row('failing', 60, 0, { HangingRequests: 74 });
+  expect(describeTotals(sumRows([hanging, row('ok', 60)]))).toBe('failing, 2/s, 74 hanging');
+  expect(describeFailure(hanging)).toBe('74 requests to api over the default route are hanging without a response');
+  expect(describeFailure(row('failing', 10, 5, { HangingRequests: 1 }))).toMatch(/^50% .* and 1 is hanging without a response$/);
+});
+
+test('a service counts its local inbound calls, and a gateway the calls that it forwards', () => {
+  const find = servedRowFinder([row('ok', 1), row('ok', 2, 0, { Source: 'edge' }), row('ok', 4, 0, { DestinationDatacenter: 'dc2', Gateway: 'border' })]);
+  expect([find('API'), find('web'), find('edge', 'api-gateway'), find('border', 'mesh-gateway')].map((rows) => sumRows(rows).requests)).toEqual([3, 0, 2, 4]);
+  expect([highestP99(find('api')), highestP99(find('web'))]).toEqual([2, null]);
 });
 
 test('subset shares omit the calls that only the destination has counted', () => {
@@ -68,20 +80,9 @@ test('an empty target names its cause', () => {
   expect(text(0, 0)).toContain('api has no instance in the mesh');
 });
 
-test('a box with subsets pushes the next service down', () => {
-  const { places, height } = layout(['a', 'b'], [], { width: 100, height: 30, across: 50, down: 10 }, (name) => (name === 'a' ? 36 : 0));
-  expect([places.get('a')!.y, places.get('b')!.y, height]).toEqual([15, 91, 106]);
-});
-
-test('columns use spare width up to a limit', () => {
-  const size = { width: 100, height: 30, across: 50, down: 10 };
-  const plan = layout(['a', 'b'], [{ from: 'a', to: 'b' }], size);
-  expect([0, 280, 2000].map((available) => widen(plan, size, available, 200).places.get('b')!.x)).toEqual([150, 180, 300]);
-});
-
 test('labels avoid each other and services, but a required label is always placed', () => {
   const curve = [0, 200, 400, 600].map((x) => ({ x, y: 0 })) as Curve;
-  const requests = [{ key: 'optional', curve, isRequired: false }, { key: 'required', curve, isRequired: true }];
+  const requests = [{ key: 'optional', line: [curve], isRequired: false }, { key: 'required', line: [curve], isRequired: true }];
   const centers = placeLabels(requests, []);
   expect(centers.get('required')).toEqual({ x: 300, y: 0 });
   expect(Math.abs(centers.get('optional')!.x - 300)).toBeGreaterThanOrEqual(LABEL_SIZE.width);

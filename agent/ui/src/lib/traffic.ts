@@ -1,7 +1,10 @@
 // Live traffic as the servers report it (agent/api/src/types/traffic.rs), and its totals per connection and subset.
 
 import { keyOf } from './format';
+import { isGateway } from './gateways';
+import { groupBy } from './group-by';
 import { distinctNames, fold, isOverflow, type ObservedPair } from './mesh';
+import type { ProxyProblem } from './proxy-problems';
 import { reference } from './remote';
 
 export const TRAFFIC_PATH = '/v1/internal/traffic';
@@ -46,12 +49,14 @@ export type TrafficRow = TrafficCounts & {
   Status: TrafficStatus;
   Recent: TrafficCounts;
   OpenConnections: number;
+  /** Requests or connections that have been open for a long time without a response. */
+  HangingRequests?: number;
   History?: TrafficPoint[];
 };
 
 export type SilentProxy = { Service: string; Node: string; ProxyID: string };
 
-export type TrafficSummary = { Seconds: number; Rows: TrafficRow[]; Coverage: { SilentProxies: SilentProxy[] } };
+export type TrafficSummary = { Seconds: number; Rows: TrafficRow[]; Coverage: { SilentProxies: SilentProxy[] }; Problems?: ProxyProblem[] };
 
 export type EmptyTarget = {
   Upstream: string;
@@ -69,7 +74,7 @@ export type EmptyTarget = {
 };
 
 /** The sum of several rows in the last minute, with the most severe status among them. */
-export type Totals = { status: TrafficStatus; requests: number; errors: number; denied: number; rate: number; openConnections: number };
+export type Totals = { status: TrafficStatus; requests: number; errors: number; denied: number; rate: number; openConnections: number; hanging: number };
 
 /** `share` is the subset's part of the service's requests, from 0 to 1. The total includes calls without a subset. */
 export type SubsetTotals = Totals & { name: string; share: number };
@@ -87,6 +92,9 @@ export const sourceOf = (row: TrafficRow) => reference(row.Source, row.SourceDat
 
 export const destinationOf = (row: TrafficRow) => reference(row.Destination, row.DestinationDatacenter);
 
+/** Returns the lowercase references of the services whose inbound calls fail. */
+export const failingDestinations = (rows: TrafficRow[]) => new Set(rows.filter((row) => row.Status === 'failing').map((row) => fold(destinationOf(row))));
+
 export const pairKey = (source: string, destination: string) => keyOf(fold(source), fold(destination));
 
 export const rowPairKey = (row: TrafficRow) => pairKey(sourceOf(row), destinationOf(row));
@@ -100,28 +108,34 @@ export const hasUnidentifiedSource = ({ Source }: TrafficRow): boolean => Source
 export const bySeverity = (a: TrafficRow, b: TrafficRow) => severity(b.Status) - severity(a.Status);
 
 export function sumRows(rows: TrafficRow[]): Totals {
-  const totals: Totals = { status: 'idle', requests: 0, errors: 0, denied: 0, rate: 0, openConnections: 0 };
-  for (const { Status, Recent, OpenConnections } of rows) {
+  const totals: Totals = { status: 'idle', requests: 0, errors: 0, denied: 0, rate: 0, openConnections: 0, hanging: 0 };
+  for (const { Status, Recent, OpenConnections, HangingRequests = 0 } of rows) {
     if (severity(Status) > severity(totals.status)) totals.status = Status;
     totals.requests += Recent.Requests;
     totals.errors += Recent.Errors;
     totals.denied += Recent.Denied;
+    totals.hanging += HangingRequests;
     totals.rate += Recent.Rate;
     totals.openConnections += OpenConnections;
   }
   return totals;
 }
 
-function groupRows(rows: TrafficRow[], key: (row: TrafficRow) => string) {
-  const groups = new Map<string, TrafficRow[]>();
-  for (const row of rows) {
-    const name = key(row);
-    const group = groups.get(name);
-    if (group) group.push(row);
-    else groups.set(name, [row]);
-  }
-  return [...groups];
+/** Percentiles cannot be added, so several rows show their maximum. */
+export function highestP99(rows: TrafficRow[]) {
+  const values = rows.flatMap((row) => row.Recent.P99Ms ?? []);
+  return values.length ? Math.max(...values) : null;
 }
+
+/** Returns a function that finds the calls to a local service, or the calls that a gateway forwards. */
+export function servedRowFinder(rows: TrafficRow[]) {
+  const inbound = groupBy(rows, (row) => fold(destinationOf(row)));
+  const outbound = groupBy(rows, (row) => fold(sourceOf(row)));
+  const forwarded = groupBy(rows, (row) => fold(row.Gateway ?? ''));
+  return (name: string, Kind = '') => (isGateway({ Kind }) ? (forwarded.get(fold(name)) ?? outbound.get(fold(name))) : inbound.get(fold(name))) ?? [];
+}
+
+const groupRows = (rows: TrafficRow[], key: (row: TrafficRow) => string) => [...groupBy(rows, key)];
 
 function sumSubsets(rows: TrafficRow[]): SubsetTotals[] {
   const { requests } = sumRows(rows);

@@ -5,12 +5,14 @@
   import { isGateway } from '../lib/gateways';
   import { addressOf, isIdentityOnly, serviceStatus } from '../lib/instance';
   import { live } from '../lib/live.svelte';
+  import { followTraffic, SLOW_INTERVAL_MS, traffic } from '../lib/live-traffic.svelte';
   import { isProxy } from '../lib/mesh';
   import { to } from '../lib/router.svelte';
   import type { Check, Instance, Intention, Node } from '../lib/types';
   import Checks from '../parts/Checks.svelte';
   import LoginPrompt from '../parts/LoginPrompt.svelte';
   import Page from '../parts/Page.svelte';
+  import ProxyProblems from '../parts/ProxyProblems.svelte';
   import SidecarReport from '../parts/SidecarReport.svelte';
   import State from '../parts/State.svelte';
   import Table from '../parts/Table.svelte';
@@ -37,7 +39,15 @@
 
   const intentions = live<Intention[]>(() => (upstreams.length ? '/v1/connect/intentions' : undefined));
 
-  const statusOf = (one: Service) => serviceStatus(one, checks.value);
+  const proxyId = $derived(service && isGateway(service) ? id : sidecar?.ID);
+  const identity = $derived(sidecar?.Proxy?.DestinationServiceName ?? name);
+  const nodeName = $derived(catalog.value?.Node?.Node ?? node);
+  followTraffic(() => (proxyId ? { service: identity, intervalMs: SLOW_INTERVAL_MS } : undefined));
+
+  function healthOf(one: Service) {
+    const state = serviceStatus(one, checks.value);
+    return proxyId && (state === 'passing' || state === 'warning') ? traffic.proxyHealth(identity, nodeName, proxyId, state) : { state };
+  }
 </script>
 
 {#snippet upstreamSection(proxy: Service)}
@@ -72,15 +82,16 @@
 
 <Page title={id} above={[[to('services'), 'Services'], [to('services', name, 'instances'), name]]}>
   {#snippet about()}Service instance on node <a href={to('nodes', node)}>{node}</a>{/snippet}
+  <ProxyProblems problems={traffic.problems.filter((problem) => problem.Node === nodeName && problem.ProxyID === proxyId)} />
   <Wait answer={catalog}>
     {#snippet children({ Node: host })}
       {#if host && service}
         <div class="stack">
           <dl class="facts">
-            <dt>Status</dt><dd><State state={statusOf(service)} /></dd>
+            <dt>Status</dt><dd><State {...healthOf(service)} /></dd>
             <dt>Address</dt><dd><code>{addressOf(host, service)}</code></dd>
             {#if sidecar && sidecar.ID !== id}
-              <dt>Sidecar status</dt><dd><State state={statusOf(sidecar)} /></dd>
+              <dt>Sidecar status</dt><dd><State {...healthOf(sidecar)} /></dd>
               <dt>Sidecar address</dt><dd><code>{addressOf(host, sidecar)}</code></dd>
             {/if}
             {#if service.Tags?.length}<dt>Tags</dt><dd>{service.Tags.join(', ')}</dd>{/if}

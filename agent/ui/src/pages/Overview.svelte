@@ -9,8 +9,9 @@
   import { live, type Live } from '../lib/live.svelte';
   import { liveReplication } from '../lib/live-replication.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
-  import { followTraffic, traffic } from '../lib/live-traffic.svelte';
-  import { edges, fold, isOverflow, isProxy, otherwise, sentence, worst } from '../lib/mesh';
+  import { followTraffic, SLOW_INTERVAL_MS, traffic } from '../lib/live-traffic.svelte';
+  import { distinctNames, edges, fold, isOverflow, isProxy, otherwise, sentence, worst } from '../lib/mesh';
+  import { verdictOf } from '../lib/proxy-problems';
   import { describeReference, isRemote, reference } from '../lib/remote';
   import { router, to, toQuery, toTopology } from '../lib/router.svelte';
   import { needsLogin, session } from '../lib/session.svelte';
@@ -26,6 +27,7 @@
   import Page from '../parts/Page.svelte';
   import Picture from '../parts/Picture.svelte';
   import Problem from '../parts/Problem.svelte';
+  import ProxyProblems from '../parts/ProxyProblems.svelte';
   import ReplicationProblem from '../parts/ReplicationProblem.svelte';
   import State from '../parts/State.svelte';
   import TrafficNotes from '../parts/TrafficNotes.svelte';
@@ -43,9 +45,6 @@
   /** The limit for each of failing rows, denied rows and empty targets. */
   const MAX_TRAFFIC_ITEMS = 5;
 
-  /** Each read makes all sidecars report, and the overview often stays open on a wall screen. */
-  const TRAFFIC_POLL_MS = 10_000;
-
   /** Of more connections the picture has a page of its own. */
   const MAX_LINES = 24;
 
@@ -58,9 +57,9 @@
   const roots = live<Roots>(() => '/v1/connect/ca/roots');
   const own = live<Self>(() => '/v1/agent/self?diagnosis');
   const report = live<Unapplied>(() => UNAPPLIED);
-  const targets = live<EmptyTarget[]>(() => ({ path: EMPTY_TARGETS_PATH, pollMs: TRAFFIC_POLL_MS }));
+  const targets = live<EmptyTarget[]>(() => ({ path: EMPTY_TARGETS_PATH, pollMs: SLOW_INTERVAL_MS }));
   const replication = liveReplication();
-  followTraffic(() => ({ intervalMs: TRAFFIC_POLL_MS }));
+  followTraffic(() => ({ intervalMs: SLOW_INTERVAL_MS }));
 
   const all = $derived(services.value?.filter((one) => !isProxy(one)) ?? []);
   const rank = (check: Check) => Number(check.Status !== 'critical');
@@ -82,17 +81,16 @@
   const root = $derived(roots.value?.Roots.find((root) => root.Active));
   const denies = $derived(intentions.value?.filter((one) => one.Action === 'deny').length ?? 0);
 
-  const mesh = $derived(edges(all, intentions.value ?? [], otherwise(intentions), findTargets, '', traffic.pairs));
+  const mesh = $derived(edges(all, intentions.value ?? [], otherwise(intentions), findTargets, '', traffic.pairs, replication.isSecondary));
   // Behind a wildcard listener, intentions deny backends on purpose. A gateway's denied calls still appear as traffic.
   const gateways = $derived(new Set(all.filter((one) => one.Backends).map((one) => one.Name)));
   const denied = $derived(mesh.filter((edge) => edge.isDeclared && !isRemote(edge.from) && !gateways.has(edge.from) && edge.decision.allows === false));
   const failingRows = $derived(traffic.rows.filter((row) => row.Status === 'failing').sort((a, b) => b.Errors - a.Errors));
-  const failingDestinations = $derived(new Set(failingRows.map((row) => fold(destinationOf(row)))));
   const deniedUpstreams = $derived(new Set(denied.map((edge) => pairKey(edge.from, edge.to))));
   const deniedRows = $derived(traffic.rows.filter((row) => row.Status === 'denied' && !deniedUpstreams.has(rowPairKey(row))));
   const emptyTargets = $derived(targets.value ?? []);
   const replicationProblems = $derived(replication.report?.Problems ?? []);
-  const hasProblems = $derived([broken, found, denied, unapplied, failingRows, emptyTargets, replicationProblems].some((list) => list.length));
+  const hasProblems = $derived([broken, found, denied, unapplied, failingRows, emptyTargets, replicationProblems, traffic.problems].some((list) => list.length));
   const failingSidecars = $derived(services.value?.filter((one) => isProxy(one) && worst(one) === 'critical').length ?? 0);
   const isLoginRequired = $derived(needsLogin(services) && !nodes.value?.length);
   const isFiltered = $derived([services, checks, nodes, intentions].some((list) => list.isPart) || servers.error?.status === 403);
@@ -104,22 +102,32 @@
     return length ? `${count(length)} visible` : 'Hidden';
   }
 
+  /** Names or counts the services that have a proxy problem with this verdict. Empty if there are none. */
+  function affected(verdict: string) {
+    const names = distinctNames(traffic.problems.filter((problem) => verdictOf(problem) === verdict).map((problem) => problem.Service));
+    return names.length > 1 ? plural(names.length, 'service') : (names[0] ?? '');
+  }
+
   const headline = $derived.by(() => {
     if (!services.value || isLoginRequired) return 'Overview';
     if (!all.length) return services.isPart ? 'ACLs hide all services' : 'No services are registered yet';
     const visible = plural(all.length, services.isPart ? 'visible service' : 'service');
     if (failing) return `${count(failing)} of ${visible} ${failing === 1 ? 'is' : 'are'} critical`;
+    if (affected('broken')) return `Proxies of ${affected('broken')} are broken`;
     if (failingRows.length) {
-      const destination = failingDestinations.size === 1 ? describeReference(destinationOf(failingRows[0]!)) : plural(failingDestinations.size, 'service');
+      const destination = traffic.failingDestinations.size === 1 ? describeReference(destinationOf(failingRows[0]!)) : plural(traffic.failingDestinations.size, 'service');
       return `Traffic to ${destination} is failing`;
     }
+    if (affected('unknown')) return `The proxy status of ${affected('unknown')} is unknown`;
     if (warned) return `${count(warned)} of ${visible} ${warned === 1 ? 'has' : 'have'} warnings`;
     const passing = all.length === 1 ? `${visible} passes its checks` : `All ${visible} pass their checks`;
     if (failingSidecars) return `${passing}, but ${plural(failingSidecars, 'sidecar is', 'sidecars are')} critical`;
     if (replicationProblems.some((problem) => problem.IsError)) return `${passing}, but replication is failing`;
     if (denied.length) return `${passing}, but ${plural(denied.length, 'upstream is', 'upstreams are')} denied`;
     if (emptyTargets.length) return `${passing}, but ${plural(emptyTargets.length, 'route target has', 'route targets have')} no healthy instance`;
-    return passing;
+    if (affected('warning')) return `${passing}, but proxies of ${affected('warning')} have warnings`;
+    if (traffic.state.kind === 'failed') return `${passing}, but the proxy status is unknown`;
+    return traffic.state.kind === 'loading' ? 'Overview' : passing;
   });
   let since = $state.raw<Map<string, Failure>>();
 
@@ -153,7 +161,7 @@
 {#snippet dashboard()}
   {#if isFiltered}<LoginPrompt isPartial />{/if}
   {#if services.error}<Problem error={services.error} />{/if}
-  <Bundle services={all} failingTraffic={failingDestinations} />
+  <Bundle services={all} />
   <dl class="figures">
     <div>
       <dt><a href={to('servers')}>Servers</a></dt>
@@ -208,7 +216,7 @@
         </a>
       </div>
       {#if mesh.length <= MAX_LINES}
-        <div class="pane"><Picture services={new Map(all.map((one) => [fold(one.Name), one]))} edges={mesh} traffic={traffic.graph} choose={(edge) => router.go(isOverflow(edge.to) ? to('topology') : toTopology(isRemote(edge.to) ? edge.from : edge.to))} /></div>
+        <div class="pane"><Picture services={new Map(services.value?.map((one) => [fold(one.Name), one]))} edges={mesh} choose={(edge) => router.go(isOverflow(edge.to) ? to('topology') : toTopology(isRemote(edge.to) ? edge.from : edge.to))} /></div>
       {/if}
     </section>
   {/if}
@@ -217,6 +225,7 @@
     <section>
       <h2>Needs attention</h2>
       <TrafficNotes services={[]} />
+      <ProxyProblems problems={traffic.problems} hasLinks />
       {#if hasProblems || deniedRows.length}
         <ul class="list">
           {#each failingRows.slice(0, MAX_TRAFFIC_ITEMS) as row (rowKey(row))}
@@ -297,7 +306,7 @@
           <p><a href={`${to('services')}?state=critical`}>{broken.length - MAX_CHECKS} more checks are failing</a></p>
         {/if}
       {/if}
-      {#if !hasProblems}{@render noProblems()}{/if}
+      {#if !hasProblems && traffic.state.kind !== 'loading'}{@render noProblems()}{/if}
     </section>
     <section>
       <h2>Recent changes</h2>

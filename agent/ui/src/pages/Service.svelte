@@ -7,7 +7,7 @@
   import { describeDestination } from '../lib/linked-services';
   import { live, SLOW_POLL } from '../lib/live.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
-  import { followTraffic, traffic } from '../lib/live-traffic.svelte';
+  import { followTraffic, SLOW_INTERVAL_MS, traffic } from '../lib/live-traffic.svelte';
   import { covers, distinctNames, edges, fold, isProxy, nodesOf, otherwise, SIDECAR } from '../lib/mesh';
   import { dnsName, listNamespaces, splitName } from '../lib/namespace';
   import { router, to, toInstance, toQuery } from '../lib/router.svelte';
@@ -22,8 +22,9 @@
   import GatewayTab from '../parts/GatewayTab.svelte';
   import IntentionTable from '../parts/IntentionTable.svelte';
   import Page from '../parts/Page.svelte';
-  import Picture, { MAX_SERVICES } from '../parts/Picture.svelte';
+  import ProxyProblems from '../parts/ProxyProblems.svelte';
   import Search from '../parts/Search.svelte';
+  import ServiceGraph from '../parts/ServiceGraph.svelte';
   import ServiceTraffic from '../parts/ServiceTraffic.svelte';
   import State from '../parts/State.svelte';
   import TrafficNotes from '../parts/TrafficNotes.svelte';
@@ -51,7 +52,9 @@
   const intentions = live<Intention[]>(() => (shown === 'topology' || shown === 'intentions' ? '/v1/connect/intentions' : undefined));
   const findTargets = liveUpstreamTargets(() => shown === 'topology');
   const own = live<Self>(() => (shown === 'routing' ? '/v1/agent/self' : undefined));
-  followTraffic(() => (shown === 'traffic' || shown === 'topology' ? { service: name, history: shown === 'traffic' } : undefined));
+  const showsTraffic = $derived(shown === 'traffic' || shown === 'topology');
+  // The other tabs need only the proxy problems.
+  followTraffic(() => ({ service: name, history: shown === 'traffic', intervalMs: showsTraffic ? undefined : SLOW_INTERVAL_MS }));
   const isAvailable = (id: string) =>
     id === 'gateway' ? instances.value?.some((one) => isGateway(one.Service)) : id !== 'traffic' || traffic.state.kind !== 'unsupported';
   const tabs = $derived(TABS.filter(([id]) => id === shown || isAvailable(id)));
@@ -100,6 +103,13 @@
   const dns = (...labels: string[]) => word([...labels, domain].join('.'));
 
   const stateOf = (one: Instance) => worstStatus(one.Checks);
+  const problems = $derived(traffic.problemsOf(proxyDestination ?? name) ?? []);
+
+  /** An instance shares the problems of its proxy, but not the proxy's health checks. */
+  function healthOf(one: Instance) {
+    const proxy = one.Service.Kind ? one : sidecar(one);
+    return proxy ? traffic.proxyHealth(proxyDestination ?? name, one.Node.Node, proxy.Service.ID, stateOf(one)) : { state: stateOf(one) };
+  }
 </script>
 
 <Page title={name} above={[[to('services'), 'Services'], ...breadcrumbs]}>
@@ -109,9 +119,11 @@
   {#snippet about()}
     {#if namespace}Namespace {namespace}{all.length ? ',' : ''}{/if}
     {#if all.length}
-      {all.filter(isPassing).length} of {plural(all.length, 'instance')} passing{#if tags.length}, tagged {tags.join(', ')}{/if}
+      {all.filter(isPassing).length} of {plural(all.length, 'instance')} passing{problems.length ? ` health checks, but ${plural(problems.length, 'proxy problem')}` : ''}{#if tags.length}, tagged {tags.join(', ')}{/if}
     {/if}
   {/snippet}
+  <ProxyProblems {problems} />
+  {#if !showsTraffic}<TrafficNotes services={[]} />{/if}
   <ExposingGateways service={name} />
   {#if linkingGateways.length}
     <p class="linked">
@@ -152,10 +164,10 @@
               {const isOpen = $derived(open[key] ?? (all.length <= FEW || stateOf(one) !== 'passing'))}
               <li>
                 <div class="head">
-                  <State state={stateOf(one)} />
+                  <State {...healthOf(one)} />
                   <span class="id"><strong><a href={toInstance(name, one.Node.Node, one.Service.ID)}>{one.Service.ID}</a></strong> on <a href={to('nodes', one.Node.Node)}>{one.Node.Node}</a></span>
                   <code>{address(one)}</code>
-                  <span class="quiet small">{#if proxy}sidecar <State state={stateOf(proxy)} />{:else if isGateway(one.Service)}gateway{:else if linkingGateways.length}via gateway{:else}no sidecar{/if}</span>
+                  <span class="quiet small">{#if proxy}sidecar <State {...healthOf(proxy)} />{:else if isGateway(one.Service)}gateway{:else if linkingGateways.length}via gateway{:else}no sidecar{/if}</span>
                   <button type="button" class="link small" aria-expanded={isOpen} onclick={() => (open[key] = !isOpen)}>
                     {plural(checks.length, 'check')}
                   </button>
@@ -182,17 +194,12 @@
     <Wait answer={services}>
       {#snippet children(summaries)}
         {#if around.length}
-          {#if around.length <= MAX_SERVICES}
-            <div class="pane">
-              <Picture
-                services={new Map(summaries.map((one) => [fold(one.Name), one]))}
-                edges={around}
-                focus={name}
-                traffic={traffic.graph}
-                choose={({ from, to: called }) => document.getElementById(keyOf(from, called))?.scrollIntoView({ block: 'center' })}
-              />
-            </div>
-          {/if}
+          <ServiceGraph
+            services={new Map(summaries.map((one) => [fold(one.Name), one]))}
+            edges={around}
+            focus={name}
+            choose={({ from, to: called }) => document.getElementById(keyOf(from, called))?.scrollIntoView({ block: 'center' })}
+          />
           <div class="stack">
             <TrafficNotes services={around.flatMap(nodesOf)} />
             {#each around.slice(0, MAX_ROWS) as edge (keyOf(edge.from, edge.to))}
@@ -300,10 +307,6 @@
     display: grid;
     gap: 2px;
     padding: 0 0 12px 7.5rem;
-  }
-  .pane {
-    margin-bottom: 16px;
-    overflow-x: auto;
   }
   .next {
     margin-top: 16px;

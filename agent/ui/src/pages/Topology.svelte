@@ -1,6 +1,7 @@
 <script lang="ts">
   import { keyOf, plural } from '../lib/format';
   import { live } from '../lib/live.svelte';
+  import { liveReplication } from '../lib/live-replication.svelte';
   import { liveUpstreamTargets } from '../lib/live-targets.svelte';
   import { followTraffic, traffic } from '../lib/live-traffic.svelte';
   import { edges, fold, isProxy, neighborhood, nodesOf, otherwise, outcome, outsideMesh, SIDECAR, type Edge } from '../lib/mesh';
@@ -18,8 +19,9 @@
   import Empty from '../parts/Empty.svelte';
   import NamespaceFilter from '../parts/NamespaceFilter.svelte';
   import Page from '../parts/Page.svelte';
-  import Picture, { MAX_SERVICES, sample } from '../parts/Picture.svelte';
+  import { sample } from '../parts/Picture.svelte';
   import Search from '../parts/Search.svelte';
+  import ServiceGraph from '../parts/ServiceGraph.svelte';
   import ServiceLink from '../parts/ServiceLink.svelte';
   import State from '../parts/State.svelte';
   import Table from '../parts/Table.svelte';
@@ -29,6 +31,7 @@
   const answer = live<Summary[]>(() => '/v1/internal/ui/services');
   const intentions = live<Intention[]>(() => '/v1/connect/intentions');
   const findTargets = liveUpstreamTargets();
+  const replication = liveReplication();
   followTraffic(() => ({}));
   // The Prometheus is that of the agent's own datacenter.
   const figures = live<Vector>(() =>
@@ -46,7 +49,7 @@
 
   const services = $derived(new Map((answer.value ?? []).map((one) => [fold(one.Name), one])));
   const applications = $derived((answer.value ?? []).filter((one) => !isProxy(one)));
-  const all = $derived(edges(applications, intentions.value ?? [], otherwise(intentions), findTargets, focus, traffic.pairs));
+  const all = $derived(edges(applications, intentions.value ?? [], otherwise(intentions), findTargets, focus, traffic.pairs, replication.isSecondary));
   const totalsOf = (edge: Edge) => traffic.graph?.pairs.get(pairKey(edge.from, edge.to));
   const isDenied = (edge: Edge) => edge.decision.allows === false || totalsOf(edge)?.status === 'denied';
   const isFailing = (edge: Edge) => totalsOf(edge)?.status === 'failing';
@@ -71,7 +74,6 @@
 
   const choose = (edge: Edge) => (chosen = { from: edge.from, to: edge.to });
   const nodes = $derived([...new Set(shown.flatMap(nodesOf))]);
-  const many = $derived(nodes.length);
 </script>
 
 <Page title={focus ? `Topology of ${focus}` : 'Topology'} above={focus ? [[to('topology'), 'Topology']] : []}>
@@ -127,18 +129,10 @@
           <Connection source={current.from} destination={current.to} upstream={current.upstream} gateways={current.gateways} decision={current.decision} changed={() => intentions.refresh()} />
         {/if}
         {#if shown.length || focus}
-          {#if many <= MAX_SERVICES}
-            <!-- svelte-ignore a11y_no_noninteractive_tabindex (it scrolls, which takes the keyboard) -->
-            <div class="pane" role="region" aria-label="Service graph" tabindex="0">
-              <Picture {services} edges={shown} {focus} chosen={current} metrics={flows} traffic={traffic.graph} {choose} />
-            </div>
-          {/if}
+          <ServiceGraph {services} edges={shown} {focus} chosen={current} metrics={flows} {choose} />
           <p class="small quiet">
             {countNodes(nodes)}, {plural(shown.length, 'connection')}.
-            {many <= MAX_SERVICES
-              ? 'Select a connection to allow or deny it. Select a service to see its neighbors.'
-              : 'There are too many services to draw. Search for a service or select one below.'}
-            {#if many > MAX_SERVICES && namespaces.length && !namespace}You can also select a namespace.{/if}
+            Select a connection to allow or deny it. Select a service to see its neighbors.
           </p>
           <TrafficNotes services={nodes} />
           {#if figures.error}<p class="small warn">Metrics are unavailable: {figures.error.message}</p>{/if}
@@ -199,14 +193,5 @@
     display: inline-flex;
     align-items: center;
     gap: 6px;
-  }
-  .pane {
-    max-height: 66dvh;
-    margin: 12px 0 8px;
-    padding: 12px;
-    border: 1px solid var(--line);
-    border-radius: var(--radius);
-    background: var(--ground);
-    overflow: auto;
   }
 </style>

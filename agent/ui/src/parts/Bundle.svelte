@@ -1,7 +1,8 @@
 <!-- All services side by side, a rod for each: what is wrong is seen before it is read. Where there is
      room they have their names. -->
 <script lang="ts">
-  import { fold, worst } from '../lib/mesh';
+  import { byHealth, isProblem } from '../lib/health';
+  import { traffic } from '../lib/live-traffic.svelte';
   import { to } from '../lib/router.svelte';
   import type { Summary } from '../lib/types';
 
@@ -9,16 +10,15 @@
   const MAX = 150;
   const NAMED = 9;
 
-  /** `failingTraffic` has the lowercase names of the services whose inbound calls fail. */
-  let { services, failingTraffic }: { services: Summary[]; failingTraffic: Set<string> } = $props();
+  let { services }: { services: Summary[] } = $props();
 
-  const stateOf = (one: Summary) => (failingTraffic.has(fold(one.Name)) ? 'critical' : worst(one));
-  const label = (one: Summary) => `${one.Name}: ${stateOf(one) === worst(one) ? worst(one) : 'failing traffic'}`;
+  const stateOf = (one: Summary) => traffic.healthOf(one).state;
+  const label = (one: Summary) => `${one.Name}: ${traffic.healthOf(one).word}`;
 
   const shown = $derived.by(() => {
     if (services.length <= MAX) return services;
-    const failing = services.filter((one) => stateOf(one) !== 'passing').slice(0, MAX / 2);
-    const passing = services.filter((one) => stateOf(one) === 'passing');
+    const failing = services.filter((one) => isProblem(stateOf(one))).sort((a, b) => byHealth(stateOf(a), stateOf(b))).slice(0, MAX / 2);
+    const passing = services.filter((one) => !isProblem(stateOf(one)));
     const step = passing.length / (MAX - failing.length);
     const some = passing.filter((_, at) => Math.floor(at / step) !== Math.floor((at - 1) / step));
     return [...failing, ...some];
@@ -55,6 +55,10 @@
     background: var(--good);
     text-decoration: none;
   }
+  .unverified {
+    --good: var(--edge);
+  }
+  .unknown,
   .warning {
     background: linear-gradient(var(--warn) 30%, transparent 30% 45%, var(--warn) 45%);
   }
@@ -88,6 +92,7 @@
     text-overflow: ellipsis;
     white-space: nowrap;
   }
+  .isNamed .unknown,
   .isNamed .warning {
     background-image: linear-gradient(var(--warn) 30%, transparent 30% 45%, var(--warn) 45%);
   }

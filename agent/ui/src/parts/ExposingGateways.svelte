@@ -3,7 +3,10 @@
   import { keyOf } from '../lib/format';
   import { GATEWAYS_PATH, type GatewayReport } from '../lib/gateways';
   import { live, SLOW_POLL } from '../lib/live.svelte';
+  import { traffic } from '../lib/live-traffic.svelte';
+  import { verdictOf } from '../lib/proxy-problems';
   import { to } from '../lib/router.svelte';
+  import State from './State.svelte';
 
   let { service }: { service: string } = $props();
 
@@ -14,7 +17,8 @@
   <p>
     Exposed by
     {#each report.value.Gateways as { Kind: kind, Name: name, Backends: backends }, index (keyOf(kind, name))}
-      {index ? ', ' : ''}<a href={to('services', name, 'gateway')}>{name}</a>{backends[0]?.DeniedTarget ? ' (denied by intentions)' : ''}
+      {const problem = $derived(traffic.problemsOf(name)?.[0])}
+      {index ? ', ' : ''}<a href={to('services', name, 'gateway')}>{name}</a>{backends[0]?.DeniedTarget ? ' (denied by intentions)' : ''}{#if problem}&nbsp;<State state={verdictOf(problem)} word="has a proxy problem" />{/if}
     {/each}
   </p>
 {/if}

@@ -18,7 +18,9 @@
     type GatewayRoute,
   } from '../lib/gateways';
   import { live } from '../lib/live.svelte';
+  import { traffic } from '../lib/live-traffic.svelte';
   import { fold } from '../lib/mesh';
+  import { effectOf, verdictOf } from '../lib/proxy-problems';
   import { to, toService } from '../lib/router.svelte';
   import type { Instance } from '../lib/types';
   import Conditions from './Conditions.svelte';
@@ -86,8 +88,10 @@
         {#if gateway.AreRoutesHidden}<p class="warn">The listeners and routes need a token with <code>mesh:read</code>.</p>{/if}
         {#each gateway.Listeners as listener (listener.Port)}
           {const routes = $derived(gateway.Routes.filter((route) => route.Listener.Port === listener.Port))}
+          {const problem = $derived(traffic.problemsOf(name)?.find(({ Port }) => Port === listener.Port))}
           <section>
             <h2>Port {listener.Port} ({protocolName(listener)})</h2>
+            {#if problem}<p class="line"><State state={verdictOf(problem)} /> An instance {effectOf(problem)}.</p>{/if}
             {#if listener.RedirectsToHTTPS}<p class="quiet">Requests without TLS are redirected to HTTPS.</p>{/if}
             {#if routes.length}
               <table aria-label="Routes on port {listener.Port}">
@@ -100,7 +104,7 @@
           </section>
         {/each}
         {#if isTruncated}<p class="quiet">Some routes are not shown. <code>lictor explain</code> lists the routes to one service.</p>{/if}
-        {#if conditions.length}<section><h2>Status</h2><Conditions rows={conditions} /></section>{/if}
+        {#if conditions.length}<section><h2>Configuration status</h2><Conditions rows={conditions} /></section>{/if}
         <GatewayReports {name} kind={gateway.Kind} {instances} isKubernetes={!!gateway.KubernetesGateway} />
       </div>
     {:else}

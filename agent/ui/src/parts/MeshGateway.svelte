@@ -3,6 +3,7 @@
   import { keyOf } from '../lib/format';
   import { isMeshGateway } from '../lib/gateways';
   import { addressOf, wanAddressOf, worstStatus } from '../lib/instance';
+  import { traffic } from '../lib/live-traffic.svelte';
   import { toInstance } from '../lib/router.svelte';
   import type { Instance } from '../lib/types';
   import GatewayReports from './GatewayReports.svelte';
@@ -21,7 +22,7 @@
       {#each own as { Node: node, Service: service, Checks: checks } (keyOf(node.Node, service.ID))}
         <tr>
           <td><a href={toInstance(name, node.Node, service.ID)}>{service.ID}</a> on {node.Node}</td>
-          <td><State state={worstStatus(checks)} /></td>
+          <td><State {...traffic.proxyHealth(name, node.Node, service.ID, worstStatus(checks))} /></td>
           <td><code>{addressOf(node, service)}</code></td>
           <td><code>{wanAddressOf(node, service)}</code></td>
         </tr>

@@ -6,23 +6,23 @@
 
   const KINDS = ['may', 'plain', 'active', 'denied', 'failing'] as const;
   type Kind = (typeof KINDS)[number];
-
-  /** A picture of more services is neither read nor drawn in time. */
-  export const MAX_SERVICES = 400;
 </script>
 
 <script lang="ts">
-  import { curvePath, LABEL_SIZE, placeLabels, type Curve } from '../lib/edge-labels';
+  import { LABEL_SIZE, linePath, placeLabels, type Curve } from '../lib/edge-labels';
   import { keyOf, plural } from '../lib/format';
-  import { kindName } from '../lib/gateways';
-  import { layout, singleColumn, widen, type Call } from '../lib/layout';
+  import { isGateway, kindName } from '../lib/gateways';
+  import { MAX_UNGROUPED, type GraphEdge, type Group } from '../lib/graph-groups';
+  import { byHealth, isProblem } from '../lib/health';
+  import { assignColumns, columnLayout, LOOP_WIDTH, stackLayout, type Call, type GraphShape } from '../lib/layout';
   import { describeInstances, describeLink } from '../lib/linked-services';
-  import { fold, isOverflow, nodesOf, outcome, outsideMesh, worst, type Edge } from '../lib/mesh';
+  import { traffic } from '../lib/live-traffic.svelte';
+  import { fold, isOverflow, legsOf, namesOf, nodesOf, outcome, outsideMesh, type Edge } from '../lib/mesh';
   import { rate, type Traffic } from '../lib/metrics';
   import { countNodes, describePattern, isWildcard } from '../lib/namespace';
   import { datacenterOf, isRemote, serviceOf } from '../lib/remote';
-  import { toTopology } from '../lib/router.svelte';
-  import { pairKey, type GraphTraffic } from '../lib/traffic';
+  import { router, toQuery, toTopology } from '../lib/router.svelte';
+  import { pairKey } from '../lib/traffic';
   import { describeTotals, errorLabel, percent } from '../lib/traffic-text';
   import type { Summary } from '../lib/types';
   import EdgeLabel from './EdgeLabel.svelte';
@@ -30,27 +30,30 @@
 
   type Props = {
     services: Map<string, Summary>;
-    edges: Edge[];
+    edges: GraphEdge[];
+    groups?: Map<string, Group>;
+    /** Whether all problems must be visible without scrolling. */
+    isSummary?: boolean;
     focus?: string;
     chosen?: Edge;
     /** Inbound rates from Prometheus. */
     metrics?: Map<string, Traffic>;
-    traffic?: GraphTraffic;
     choose: (edge: Edge) => void;
   };
-  let { services, edges, focus = '', chosen, metrics, traffic, choose }: Props = $props();
+  let { services, edges, groups, isSummary = false, focus = '', chosen, metrics, choose }: Props = $props();
 
   const MARGIN = 8;
-  /** Of more services each is smaller, and lines are faint until one looks at a service. */
-  const MANY = 60;
 
   /** Below this width in pixels, a graph that does not fit is drawn as a single column. */
   const NARROW = 640;
   /** Width in pixels of the space beside a single column, which holds the edges. */
   const GUTTER = 96;
 
-  /** Width in pixels of the loop for connections within a namespace or a service. */
-  const LOOP = 28;
+  const WIDE_GUTTER = 420;
+  /** A summary shrinks to fit its pane, down to this scale. Beyond that, it is drawn as a single column. */
+  const MIN_SCALE = 0.75;
+  /** The share of the window's height that a pane can show. */
+  const PANE_HEIGHT = 0.62;
 
   /** Columns use spare width for their labels, up to this gap in pixels. */
   const MAX_GAP = 200;
@@ -59,52 +62,77 @@
 
   let near = $state('');
   let availableWidth = $state(0);
+  let windowHeight = $state(innerHeight);
   let ruler = $state<HTMLElement>();
 
   const names = $derived.by(() => {
-    const names = new Map<string, string>();
-    for (const { from, to, gateways = [] } of edges) for (const name of [from, ...gateways, to]) names.set(fold(name), name);
+    const names = namesOf(edges);
     if (focus) names.set(fold(focus), focus);
     return names;
   });
   const outside = $derived(outsideMesh(edges));
-  const isMany = $derived(names.size > MANY);
-  const wideSize = $derived(
-    isMany
-      ? { width: 132, height: metrics ? 34 : 19, across: 52, down: 5, most: 28 }
-      : { width: 168, height: metrics ? 44 : 30, across: 104, down: 30 },
-  );
+  const isMany = $derived(names.size > MAX_UNGROUPED);
+  const wideSize = $derived.by(() => {
+    if (isMany) return { width: 132, height: metrics ? 34 : 19, across: 52, down: 5 };
+    if (groups) return { width: 156, height: isSummary || metrics ? 44 : 26, across: 44, down: isSummary ? 16 : 8 };
+    return { width: 168, height: metrics ? 44 : 30, across: 104, down: 30 };
+  });
   const inset = $derived(isMany ? 5 : 7);
-  const calls = $derived(edges.flatMap(legsOf));
+  const calls = $derived(edges.flatMap((edge) => legsOf(edge, services)));
   /** The edges through each gateway, in the order of their lanes. */
   const lanes = $derived.by(() => {
     const lanes = new Map<string, Edge[]>();
     for (const edge of edges) for (const name of edge.gateways?.map(fold) ?? []) lanes.set(name, lanes.get(name) ?? []).get(name)!.push(edge);
-    const height = (name: string) => plan.places.get(fold(name))!.y;
+    const height = (name: string) => plan.corners.get(fold(name))!.y;
     for (const through of lanes.values()) through.sort((a, b) => height(a.from) - height(b.from) || height(a.to) - height(b.to));
     return lanes;
   });
-  const subsetsOf = (name: string) => (isMany ? undefined : traffic?.subsets.get(name)) ?? [];
+  const subsetsOf = (name: string) => (isMany || groups ? undefined : traffic.graph?.subsets.get(name)) ?? [];
+  const stateOf = (name: string) => groups?.get(name)?.state ?? traffic.boxHealth(name, services).state;
+  const titleOf = (name: string) => groups?.get(name)?.title ?? describePattern(name);
+  const isGatewayBox = (name: string) => lanes.has(name) || isGateway(services.get(name) ?? {});
+  /** A group has a second line for its size, and a gateway for its kind. */
+  const headHeight = (name: string, regular: number) => (groups?.has(name) || (!isMany && isGateway(services.get(name) ?? {})) ? 44 : regular);
+  const boxHeight = (name: string, regular: number) => headHeight(name, regular) + subsetsHeight(subsetsOf(name).length);
+  const boxesOf = (order: string[], regular: number) => order.map((name) => ({ name, height: boxHeight(name, regular) }));
   // A string compares by value, so a poll that changes only figures does not recompute the layout.
-  const subsetCounts = $derived(JSON.stringify([...names.keys()].map((name) => [name, subsetsOf(name).length])));
-  const subsetCountOf = $derived(new Map<string, number>(JSON.parse(subsetCounts)));
-  const extraHeight = (name: string) => subsetsHeight(subsetCountOf.get(name) ?? 0);
-  const widePlan = $derived(layout([...names.keys()].sort(), calls, wideSize, extraHeight));
-  const isColumn = $derived(availableWidth > 0 && availableWidth < Math.min(NARROW, widePlan.width + 2 * MARGIN));
-  const size = $derived(
-    isColumn ? { width: Math.min(260, availableWidth - GUTTER - 2 * MARGIN), height: 44, across: GUTTER, down: 12 } : wideSize,
-  );
+  const shape = $derived(JSON.stringify({ boxes: boxesOf([...names.keys()].sort(), wideSize.height), calls, rowGap: wideSize.down } satisfies GraphShape));
+  const columns = $derived(assignColumns(JSON.parse(shape)));
   const isLoop = ({ from, to }: Call) => fold(from) === fold(to);
-  const padding = $derived(2 * MARGIN + (!isColumn && calls.some(isLoop) ? LOOP + LABEL_SIZE.width : 0));
-  const plan = $derived(isColumn ? singleColumn(widePlan, size, extraHeight) : widen(widePlan, size, availableWidth - padding, MAX_GAP));
-  const width = $derived(plan.width + padding);
-  const letters = $derived(isColumn ? Math.floor(size.width / 8) : isMany ? 18 : 21);
+  const widePadding = $derived(2 * MARGIN + (calls.some(isLoop) ? LOOP_WIDTH + LABEL_SIZE.width : 0));
+  const widePlan = $derived.by(() => {
+    if (!columns) return undefined;
+    const spare = Math.floor((availableWidth - widePadding - columns.count * wideSize.width) / Math.max(1, columns.count - 1));
+    return columnLayout(columns, wideSize.width, Math.min(MAX_GAP, Math.max(wideSize.across, spare)));
+  });
+  const wideScale = $derived(
+    isSummary && widePlan && availableWidth ? Math.min(1, availableWidth / (widePlan.width + widePadding), (PANE_HEIGHT * windowHeight) / (widePlan.height + 2 * MARGIN)) : 1,
+  );
+  const isNarrow = $derived(availableWidth > 0 && availableWidth < NARROW);
+  const isColumn = $derived(!widePlan || wideScale < MIN_SCALE || (isNarrow && availableWidth < widePlan.width + 2 * MARGIN));
+  const size = $derived.by(() => {
+    if (!isColumn) return wideSize;
+    if (isNarrow) return { width: Math.min(260, availableWidth - GUTTER - 2 * MARGIN), height: 44, across: GUTTER, down: 12 };
+    return { width: 200, height: wideSize.height, across: WIDE_GUTTER, down: isMany ? 5 : 12 };
+  });
+  const plan = $derived(isColumn ? stackLayout(boxesOf(stackOrder(), size.height), size.width, size.across, size.down) : widePlan!);
+  const width = $derived(plan.width + (isColumn ? 2 * MARGIN : widePadding));
+  const scale = $derived(isColumn ? 1 : wideScale);
+  const letters = $derived(isColumn ? Math.floor(size.width / 8) : isMany ? 18 : groups ? 19 : 21);
 
-  // In a graph that is larger than its scrolling parent, center the selected service.
+  /** Callers stay above their destinations. A summary or a dense graph starts with its problems. */
+  function stackOrder() {
+    const boxes = [...(columns?.boxes ?? [])].sort(([, a], [, b]) => a.column - b.column || a.top - b.top);
+    const order = columns ? boxes.map(([name]) => name) : [...names.keys()].sort();
+    return isSummary || !columns ? order.sort((a, b) => byHealth(stateOf(a), stateOf(b))) : order;
+  }
+
+  // In a graph that is larger than its scrolling parent, center the selected service or else a critical one.
   $effect(() => {
     void [focus, isColumn];
+    if (isSummary) return;
     const pane = ruler?.parentElement;
-    const selected = pane?.querySelector('.isFocus')?.getBoundingClientRect();
+    const selected = (pane?.querySelector('.isFocus') ?? pane?.querySelector('.node.critical'))?.getBoundingClientRect();
     if (!pane || !selected) return;
     const { x, y, width, height } = pane.getBoundingClientRect();
     pane.scrollBy(selected.x + selected.width / 2 - x - width / 2, selected.y + selected.height / 2 - y - height / 2);
@@ -116,6 +144,24 @@
     const place = isRemote(reference) ? ` in ${short(datacenterOf(reference), Math.floor(letters / 2))}` : '';
     return short(serviceOf(reference), letters - place.length) + place;
   }
+  function subtitle(name: string) {
+    const [group, service] = [groups?.get(name), services.get(name)];
+    if (group) return plural(group.size, 'service');
+    if (!service) return '';
+    const { state, word } = traffic.boxHealth(name, services);
+    if (!isGateway(service)) return groups && isProblem(state) ? word : '';
+    return isProblem(state) ? `gateway, ${word}` : kindName(service.Kind);
+  }
+  const toGroup = ({ title }: Group) => toQuery('topology', { ...Object.fromEntries(router.route.query), ...(focus && { service: focus }), group: title });
+
+  /** A line with several connections opens one of its ends. */
+  function select(edge: GraphEdge) {
+    const connection = soleConnection(edge);
+    if (connection) return choose(connection);
+    const service = [edge.to, edge.from].find((end) => !groups?.has(end) && fold(end) !== fold(focus));
+    void router.go(service ? toTopology(service) : toGroup(groups!.get(edge.to) ?? groups!.get(edge.from)!));
+  }
+  const soleConnection = (edge: GraphEdge) => (!edge.members ? edge : edge.members.length === 1 ? edge.members[0] : undefined);
   const touches = (edge: Edge, name: string) => nodesOf(edge).includes(name);
 
   const edgesByService = $derived.by(() => {
@@ -124,49 +170,30 @@
     return index;
   });
   const neighbors = $derived(new Set([near, ...(edgesByService.get(near) ?? []).flatMap(nodesOf)]));
-  const totalsOf = (edge: Edge) => traffic?.pairs.get(pairKey(edge.from, edge.to));
-  const isActive = (edge: Edge) => (totalsOf(edge)?.status ?? 'idle') !== 'idle';
-
-  /** Returns the lines of an edge. A service with both sidecars and a gateway also has a direct line. */
-  function legsOf({ from, to, gateways = [] }: Edge): Call[] {
-    const legs = gateways.flatMap((gateway) => [{ from, to: gateway }, { from: gateway, to }]);
-    if (!legs.length || services.get(fold(to))?.ConnectedWithProxy) legs.push({ from, to });
-    return legs.map((leg) => ({ from: fold(leg.from), to: fold(leg.to) }));
+  function totalsOf(edge: GraphEdge) {
+    const connection = soleConnection(edge);
+    return connection && traffic.graph?.pairs.get(pairKey(connection.from, connection.to));
   }
+  const isActive = (edge: Edge) => (totalsOf(edge)?.status ?? 'idle') !== 'idle';
 
   /** Each edge crosses a gateway at its own height, so that a reader can follow it. */
   function anchor(edge: Edge, name: string) {
-    const { x, y } = plan.places.get(name)!;
     const through = lanes.get(name) ?? [];
     const lane = through.indexOf(edge);
-    const spread = isColumn ? 14 : size.height;
-    return { x, y: lane < 0 ? y : y + spread * ((lane + 0.5) / through.length - 0.5) };
+    const height = headHeight(name, size.height);
+    return height / 2 + (lane < 0 ? 0 : (height - 14) * ((lane + 0.5) / through.length - 0.5));
   }
 
-  function curve(edge: Edge, leg: Call): Curve {
-    const [from, to] = [anchor(edge, leg.from), anchor(edge, leg.to)];
-    const points = (x: number[], start: number, end: number) => x.map((x, at) => ({ x, y: at < 2 ? start : end })) as Curve;
-    if (isColumn) {
-      // Edges leave below the middle of a service and arrive above it, so the two directions do not overlap.
-      const [start, end] = [from.y + 9, to.y - 9];
-      const apex = size.width + GUTTER * 1.3 * (1 - 60 / (60 + Math.abs(end - start)));
-      return points([size.width, apex, apex, size.width + 5], start, end);
-    }
-    const right = from.x + size.width;
-    if (isLoop(leg)) return points([right, right + LOOP, right + LOOP, right + 5], from.y - 8, from.y + 8);
-    const isBack = to.x <= from.x;
-    const [x1, x2] = isBack ? [from.x, to.x + size.width + 5] : [right, to.x - 5];
-    const bend = isBack ? -Math.max(40, (x1 - x2) / 2) : Math.max(28, (x2 - x1) / 2);
-    return points([x1, x1 + bend, x2 - bend, x2], from.y, to.y);
-  }
+  const lineOf = (edge: Edge, leg: Call) => plan.route(leg, anchor(edge, leg.from), anchor(edge, leg.to));
 
-  function labelCurve(edge: Edge) {
-    const legs = legsOf(edge);
+  function labelLine(edge: Edge) {
+    const legs = legsOf(edge, services);
     // The lines from one caller to a gateway are close together, so their labels go behind the gateway.
     const isShared = lanes.get(legs[0]!.to)?.some((other) => other !== edge && fold(other.from) === fold(edge.from));
     const leg = (isShared && legs[1]) || legs[0]!;
     // A loop is too small to carry its label, so the label goes beside it.
-    return curve(edge, leg).map(({ x, y }) => ({ x: x + (isLoop(leg) && !isColumn ? LABEL_SIZE.width / 2 + 4 : 0), y })) as Curve;
+    const shift = isLoop(leg) && !isColumn ? LABEL_SIZE.width / 2 + 4 : 0;
+    return lineOf(edge, leg).map((curve) => curve.map(({ x, y }) => ({ x: x + shift, y })) as Curve);
   }
 
   /** Later edges are drawn on top, so failing ones come last. */
@@ -179,12 +206,12 @@
       .filter((edge) => isActive(edge) && (!isMany || isFailing(edge) || touches(edge, near)))
       .reverse()
       .slice(0, MAX_LABELS);
-    const boxes = (isMany ? [] : [...plan.places]).map(([name, { x, y }]) => {
-      const extra = extraHeight(name);
-      return { x: x + size.width / 2, y: y + extra / 2, width: size.width, height: size.height + extra };
+    const boxes = (isMany ? [] : [...plan.corners]).map(([name, { x, y }]) => {
+      const height = boxHeight(name, size.height);
+      return { x: x + size.width / 2, y: y + height / 2, width: size.width, height };
     });
-    const requests = labeled.map((edge) => ({ key: pairKey(edge.from, edge.to), curve: labelCurve(edge), isRequired: isFailing(edge) }));
-    const gutter = { minX: size.width + LABEL_SIZE.width / 2 + 12, maxX: size.width + GUTTER - LABEL_SIZE.width / 2 };
+    const requests = labeled.map((edge) => ({ key: pairKey(edge.from, edge.to), line: labelLine(edge), isRequired: isFailing(edge) }));
+    const gutter = { minX: size.width + LABEL_SIZE.width / 2 + 12, maxX: size.width + size.across - LABEL_SIZE.width / 2 };
     const centers = placeLabels(requests, boxes, isColumn ? gutter : {});
     return labeled.flatMap((edge) => {
       const center = centers.get(pairKey(edge.from, edge.to));
@@ -192,7 +219,8 @@
     });
   });
 
-  const how = (edge: Edge) => describeDecision(edge) + (edge.gateways ? `, via ${edge.gateways.join(' or ')}` : '');
+  const how = (edge: GraphEdge) =>
+    !soleConnection(edge) ? plural(edge.members!.length, 'connection') : describeDecision(edge) + (edge.gateways ? `, via ${edge.gateways.join(' or ')}` : '');
 
   function describeDecision({ decision, isDeclared }: Edge) {
     if (decision.isPart) return isDeclared ? 'decided per request' : 'decided per request, but not an upstream';
@@ -201,7 +229,8 @@
     return word === 'deny' ? 'denied' : word;
   }
 
-  function kindOf(edge: Edge): Kind {
+  function kindOf(edge: GraphEdge): Kind {
+    if (edge.members) return KINDS[edge.members.reduce((worst, member) => Math.max(worst, KINDS.indexOf(kindOf(member))), 0)]!;
     const status = totalsOf(edge)?.status;
     if (status === 'failing') return 'failing';
     if (status === 'denied' || edge.decision.allows === false) return 'denied';
@@ -210,6 +239,7 @@
   }
 
   function describeUnregistered(name: string) {
+    if (groups?.has(name)) return 'group';
     if (isWildcard(name) || isOverflow(name)) return '';
     if (isRemote(name)) return 'in another datacenter';
     if (lanes.has(name)) return 'gateway without an instance in this datacenter';
@@ -218,13 +248,16 @@
 
   function about(name: string, title: string) {
     const service = services.get(name);
+    const health = traffic.boxHealth(name, services);
     const own = edgesByService.get(name) ?? [];
-    const to = own.filter((edge) => fold(edge.from) === name).map((edge) => `${describePattern(edge.to)} (${how(edge)})`);
-    const from = own.filter((edge) => fold(edge.to) === name).map((edge) => `${describePattern(edge.from)} (${how(edge)})`);
-    const forwarded = lanes.get(name)?.map((edge) => `${describePattern(edge.from)} to ${describePattern(edge.to)}`);
+    const to = own.filter((edge) => fold(edge.from) === name).map((edge) => `${titleOf(edge.to)} (${how(edge)})`);
+    const from = own.filter((edge) => fold(edge.to) === name).map((edge) => `${titleOf(edge.from)} (${how(edge)})`);
+    const forwarded = lanes.get(name)?.map((edge) => `${titleOf(edge.from)} to ${titleOf(edge.to)}`);
     return [
-      describePattern(title),
-      service ? describeInstances(service) + (service.Destination ? '' : `, ${worst(service)}`) : describeUnregistered(name),
+      titleOf(title),
+      subtitle(name),
+      service ? describeInstances(service) + (service.Destination ? '' : `, ${health.word}`) : describeUnregistered(name),
+      health.reason && `a proxy ${health.reason}`,
       describeLink(service?.TerminatingGateways),
       forwarded && `${service?.Kind ? kindName(service.Kind) : 'gateway'} from ${forwarded.join(', ')}`,
       to.length && `connects to ${to.join(', ')}`,
@@ -243,14 +276,16 @@
   <svg class={kind} width="30" height="12" aria-hidden="true"><path class="line" d="M0 6h23" marker-end="url(#end-{kind})" /></svg>
 {/snippet}
 
+<svelte:window bind:innerHeight={windowHeight} />
+
 <!-- Measures the parent's width. It is empty, so that a new layout does not trigger another measurement. -->
 <div bind:this={ruler} bind:clientWidth={availableWidth}></div>
 <svg class={{ isNear: near, isMany }}
   role="group"
-  aria-label="{countNodes([...names.keys()])} and {plural(edges.length, 'connection')}"
+  aria-label={groups ? 'Grouped services' : `${countNodes([...names.keys()])} and ${plural(edges.length, 'connection')}`}
   viewBox="{-MARGIN} {-MARGIN} {width} {plan.height + 2 * MARGIN}"
-  {width}
-  height={plan.height + 2 * MARGIN}
+  width={scale * width}
+  height={scale * (plan.height + 2 * MARGIN)}
 >
   <defs>
     {#each KINDS as kind (kind)}
@@ -263,41 +298,53 @@
     {const kind = $derived(kindOf(edge))}
     {const totals = $derived(totalsOf(edge))}
     <g
-      class={[`edge ${kind}`, { isIdle: traffic && !isActive(edge) && kind !== 'denied', isChosen: chosen && chosen.from === edge.from && chosen.to === edge.to, isOfNear: near && touches(edge, near) }]}
+      class={[`edge ${kind}`, { isIdle: traffic.graph && (kind === 'plain' || kind === 'may'), isChosen: chosen && chosen.from === edge.from && chosen.to === edge.to, isOfNear: near && touches(edge, near) }]}
       role="button"
       tabindex="-1"
-      aria-label="{describePattern(edge.from)} to {describePattern(edge.to)}: {how(edge)}{totals ? `; traffic: ${describeTotals(totals)}` : ''}"
-      onclick={() => choose(edge)}
-      onkeydown={(event) => event.key === 'Enter' && choose(edge)}
+      aria-label="{titleOf(edge.from)} to {titleOf(edge.to)}: {how(edge)}{totals ? `; traffic: ${describeTotals(totals)}` : ''}"
+      onclick={() => select(edge)}
+      onkeydown={(event) => event.key === 'Enter' && select(edge)}
     >
-      {#each legsOf(edge) as leg, index (index)}
-        {const path = $derived(curvePath(curve(edge, leg)))}
+      {#each legsOf(edge, services) as leg, index (index)}
+        {const path = $derived(linePath(lineOf(edge, leg)))}
         <path class="reach" d={path} />
         <path class="line" d={path} marker-end="url(#end-{kind})" />
       {/each}
     </g>
   {/each}
   {#each names as [name, title] (name)}
-    {const place = $derived(plan.places.get(name)!)}
+    {const { x, y } = $derived(plan.corners.get(name)!)}
+    {const group = $derived(groups?.get(name))}
     {const service = $derived(services.get(name))}
     {const figures = $derived(metrics?.get(name))}
-    {const height = $derived(size.height + extraHeight(name))}
+    {const height = $derived(boxHeight(name, size.height))}
+    {const head = $derived(headHeight(name, size.height))}
+    {const note = $derived(head > 30 ? subtitle(name) : '')}
+    {const left = $derived(x + (isGatewayBox(name) ? 24 : 18))}
     <a
-      href={isOverflow(name) ? undefined : toTopology(title)}
+      href={group ? toGroup(group) : isOverflow(name) ? undefined : toTopology(title)}
       role={isOverflow(name) ? 'img' : undefined}
       aria-label={about(name, title)}
-      class={[`node ${service ? worst(service) : 'none'}`, { isNamespace: isWildcard(name), isRemote: isRemote(name), isGateway: lanes.has(name), isFocus: name === fold(focus), isOfNear: neighbors.has(name) }]}
+      class={[`node ${service || group || isProblem(stateOf(name)) ? stateOf(name) : 'none'}`, { isNamespace: isWildcard(name), isRemote: isRemote(name), isGateway: isGatewayBox(name), isGroup: group, isFocus: name === fold(focus), isOfNear: neighbors.has(name) }]}
       onmouseenter={() => (near = name)}
       onmouseleave={() => (near = '')}
       onfocus={() => (near = name)}
       onblur={() => (near = '')}
     >
-      <title>{describePattern(title)}</title>
-      <rect x={place.x} y={place.y - size.height / 2} width={size.width} {height} rx={lanes.has(name) ? 12 : 4} />
-      <path class="rod" d="M{place.x + 9} {place.y - size.height / 2 + inset}v{height - 2 * inset}" />
-      <text x={place.x + 18} y={place.y + (metrics ? -3 : 4.5)}>{caption(title)}</text>
-      {#if metrics && !isWildcard(name) && !isOverflow(name) && !outside.has(name) && !isRemote(name) && !lanes.has(name)}
-        <text class="figures" x={place.x + 18} y={place.y + 13}>
+      <title>{titleOf(title)}</title>
+      {#if group}<path class="stacked" d="M{x + 5} {y}v-3h{size.width - 10}v3" />{/if}
+      <rect {x} {y} width={size.width} {height} rx={isGatewayBox(name) ? head / 2 : 4} />
+      {#if isGatewayBox(name)}
+        <path class="rod chevron" d="M{x + 11} {y + head / 2 - 5}l5 5-5 5" />
+      {:else}
+        <path class="rod" d="M{x + 9} {y + inset}v{height - 2 * inset}" />
+      {/if}
+      <text x={left} y={y + head / 2 + (metrics || note ? -3 : 4.5)}>{caption(group?.title ?? title)}</text>
+      {#if note}
+        <!-- The space separates the two lines for assistive technology. -->
+        <text class="figures" x={left} y={y + head / 2 + 13}>{` ${note}`}</text>
+      {:else if metrics && !isWildcard(name) && !isOverflow(name) && !outside.has(name) && !isRemote(name) && !lanes.has(name)}
+        <text class="figures" x={left} y={y + head / 2 + 13}>
           {figures ? rate(figures.all) : 'no traffic'}{#if figures?.denied}<tspan class="refused">, {rate(figures.denied)} denied</tspan>{/if}
         </text>
       {/if}
@@ -305,7 +352,7 @@
     {#if subsetsOf(name).length}
       <!-- The link's accessible name describes the subsets in words. -->
       <g class={['subsets', { isOfNear: neighbors.has(name) }]} aria-hidden="true">
-        <SubsetLines subsets={subsetsOf(name)} x={place.x + 18} y={place.y + size.height / 2} width={size.width - 25} />
+        <SubsetLines subsets={subsetsOf(name)} x={left} y={y + head} width={size.width - 25} />
       </g>
     {/if}
   {/each}
@@ -393,6 +440,10 @@
     stroke-width: 3;
     stroke-linecap: round;
   }
+  .unverified .rod {
+    stroke: var(--edge);
+  }
+  .unknown .rod,
   .warning .rod {
     stroke: var(--warn);
     stroke-dasharray: 4 5;
@@ -401,8 +452,10 @@
     stroke: var(--bad);
     stroke-dasharray: 7 6;
   }
-  .critical rect {
-    stroke: var(--bad);
+  .node .chevron {
+    fill: none;
+    stroke-dasharray: none;
+    stroke-linejoin: round;
   }
   .none rect {
     stroke-dasharray: 4 3;
@@ -419,10 +472,22 @@
     stroke-dasharray: none;
   }
   .isGateway rect {
-    fill: var(--ground);
-  }
-  .isGateway:where(:not(.critical)) rect {
+    fill: var(--act-wash);
     stroke: var(--edge);
+  }
+  .stacked,
+  .isGroup rect {
+    fill: var(--raised);
+    stroke: var(--edge);
+  }
+  .unknown rect,
+  .warning rect {
+    fill: var(--warn-wash);
+    stroke: var(--warn);
+  }
+  .critical rect {
+    fill: var(--bad-wash);
+    stroke: var(--bad);
   }
   .node:hover rect,
   .node:focus-visible rect,
@@ -437,10 +502,10 @@
     stroke-width: 1;
   }
   .isMany .edge:not(.denied, .failing, .isOfNear, .isChosen) {
-    opacity: 0.35;
+    opacity: 0.55;
   }
   .isMany .edge.isIdle:not(.isOfNear, .isChosen) {
-    opacity: 0.2;
+    opacity: 0.4;
   }
   .subsets {
     pointer-events: none;
@@ -449,5 +514,8 @@
   .isNear .edge:not(.isOfNear),
   .isNear .node:not(.isOfNear) {
     opacity: 0.3;
+  }
+  .isMany.isNear .edge:not(.denied, .failing, .isOfNear, .isChosen) {
+    opacity: 0.15;
   }
 </style>

@@ -33,12 +33,13 @@
   <dl class="facts">
     <dt>Version</dt>
     <dd>{version || 'unknown'}</dd>
-    <dt>Certificate</dt>
+    <dt>Mesh certificate</dt>
     <dd>
       {#if isTime(expiry) && Date.parse(expiry) > 0}
         {const left = $derived(until(expiry, link.now))}
-        <State state={left > 0 ? 'ok' : 'critical'} word={left > 0 ? `Expires in ${span(left)}` : `Expired ${span(left)} ago`} />
+        <State state={left <= 0 ? 'critical' : noun === 'gateway' ? 'none' : 'ok'} word={left > 0 ? `Expires in ${span(left)}` : `Expired ${span(left)} ago`} />
         <span class="quiet small">{moment(expiry)}</span>
+        {#if noun === 'gateway'}<p class="quiet small">This is the gateway's identity in the mesh. Certificates configured on listeners expire separately.</p>{/if}
       {:else}
         <State state="unknown" word="No certificate reported" />
       {/if}

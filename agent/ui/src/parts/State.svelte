@@ -14,6 +14,7 @@
     warning: 'warn',
     unknown: 'warn',
     maintenance: 'warn',
+    unverified: 'none',
     left: 'none',
     'identity only': 'none',
     'outside mesh': 'none',

@@ -15,7 +15,7 @@
 </script>
 
 {#if traffic.state.kind === 'failed'}
-  <p class="small warn" role="note">Live traffic is unavailable: {traffic.state.reason}</p>
+  <p class="small warn" role="note">Live traffic is unavailable, so proxy problems are unknown: {traffic.state.reason}</p>
 {:else if silent.length}
   <p class="small quiet" role="note">
     {plural(silent.length, 'proxy does', 'proxies do')} not report traffic:
