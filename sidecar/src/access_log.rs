@@ -19,7 +19,7 @@ use std::{
 
 use lictor_api::SpiffeId;
 use lictor_copy::Bytes;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use self::failures::{FailedPeer, Failures};
 use crate::{
@@ -56,7 +56,7 @@ pub(crate) struct Record {
     /// Whether the client is outside the mesh, and has connected to a gateway.
     pub(crate) is_public: bool,
     plaintext: Option<Box<plaintext::PlaintextCall>>,
-    _open_connection: Option<OpenConnection>,
+    open_connection: Option<OpenConnection>,
 }
 
 impl Record {
@@ -76,7 +76,7 @@ impl Record {
             is_pending_call: true,
             is_public: false,
             plaintext: None,
-            _open_connection: None,
+            open_connection: None,
         }
     }
 
@@ -85,7 +85,7 @@ impl Record {
     pub(crate) fn count_call(&mut self, traffic: &Traffic, labels: &Labels<&str>, result: Class) {
         if self.is_pending_call {
             self.is_pending_call = false;
-            self._open_connection = traffic.count_connection(labels, result);
+            self.open_connection = traffic.count_connection(labels, result);
         }
     }
 
@@ -96,11 +96,21 @@ impl Record {
     /// that task wakes, so an idle connection needs only the idle timer.
     pub(crate) async fn track_until_idle(&self, limit: Duration) -> Outcome {
         while timeout(limit, poll_fn(|_| self.poll_new_bytes())).await.is_ok() {
-            sleep(BYTE_METRICS_INTERVAL.min(limit)).await;
+            let keep_observing = poll_fn(|_| {
+                self.observe_bytes();
+                Poll::<()>::Pending
+            });
+            _ = timeout(BYTE_METRICS_INTERVAL.min(limit), keep_observing).await;
             self.update_byte_metrics();
         }
         let reason = format_args!("connection was idle for {limit:?} (local_idle_timeout_ms)");
         Outcome::because(Class::IdleTimeout, reason)
+    }
+
+    fn observe_bytes(&self) {
+        if let Some(connection) = &self.open_connection {
+            connection.observe(self.bytes.get());
+        }
     }
 
     /// Returns `Ready` if some bytes are not in the metrics yet.
@@ -128,6 +138,7 @@ impl Record {
         server_name: Option<&str>,
         failures: &Failures,
     ) {
+        self.observe_bytes();
         self.update_byte_metrics();
         metrics::connection_closed(self.side, &self.service, outcome.class);
         let is_unauthenticated = self.side == Side::Inbound && self.identity.is_none();
@@ -196,6 +207,8 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::sleep;
+
     use super::*;
 
     #[test]

@@ -130,6 +130,7 @@ fn metrics_page(request: &Parts, metrics: &Metrics, proxies: &Handle) -> Respons
     if request.method != Method::GET {
         return method_not_allowed("GET");
     }
+    proxies.update_problem_gauges();
     let (metrics, expiry) = (metrics.clone(), proxies.first_expiry());
     Box::pin(async move { text_response(StatusCode::OK, metrics.render(expiry).await).await })
 }

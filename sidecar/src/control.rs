@@ -3,6 +3,7 @@
 pub(crate) mod discovery;
 pub(crate) mod identity;
 mod pending_targets;
+pub(crate) mod problems;
 pub(crate) mod report;
 pub(crate) mod servers;
 pub(crate) mod snapshot;

@@ -9,7 +9,7 @@
 
 mod certificates;
 mod connection;
-mod expiry;
+pub(crate) mod expiry;
 mod listener;
 mod requests;
 pub(crate) mod sni;
@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-use lictor_api::mesh::v1::{self, listener_problem::Code};
+use lictor_api::mesh::v1::{self, reported_problem::Code};
 use lictor_rules::gateway::HostMap;
 use lictor_runtime::accept::{ConnectionLimiter, WhenFull};
 use lictor_sidecar_base::capacity::{Amount, Capacity};
@@ -171,7 +171,7 @@ impl Gateway {
         }
     }
 
-    fn problems(&self) -> Vec<(Range<i64>, v1::ListenerProblem)> {
+    fn problems(&self) -> Vec<(Range<i64>, v1::ReportedProblem)> {
         let mut problems = Vec::new();
         for v1::GatewayListener { port, tls, .. } in &self.settings.listeners {
             let bind_error = self.ports.get(port).and_then(|it| it.sockets.first_error());
@@ -181,7 +181,15 @@ impl Gateway {
             let of_certificates = used.flat_map(|it| self.certificates.problems(&it.id));
             problems.extend(closed.into_iter().chain(of_certificates).map(
                 |(period, code, detail)| {
-                    (period, v1::ListenerProblem { code: code.into(), port: *port, detail })
+                    (
+                        period,
+                        v1::ReportedProblem {
+                            code: code.into(),
+                            port: *port,
+                            detail,
+                            ..<_>::default()
+                        },
+                    )
                 },
             ));
         }

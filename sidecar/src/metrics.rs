@@ -19,11 +19,14 @@ use std::{
 use ::metrics::{Label, Unit, counter, describe_counter, describe_gauge, gauge};
 use http::Uri;
 use lictor_api::{
+    mesh::v1::{ReportedProblem, reported_problem::Code},
     names::fold,
     namespace::{self, namespace_of},
+    types::proxy_problem::ProxyProblem,
     upstream::{PREPARED_QUERY, split_namespace_label},
 };
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
+use serde_json::json;
 
 use crate::outcome::{Class, Side};
 
@@ -37,6 +40,7 @@ const ENDPOINT_FAILURES: &str = "lictor_sidecar_endpoint_failures_total";
 const DROPPED_SPANS: &str = "lictor_sidecar_dropped_spans_total";
 const BIND_FAILURES: &str = "lictor_sidecar_listener_bind_failures_total";
 const CERTIFICATE_EXPIRY: &str = "lictor_sidecar_certificate_expiry_timestamp_seconds";
+const PROBLEMS: &str = "lictor_sidecar_problems";
 const LISTENER_EXPIRY: &str = "lictor_sidecar_listener_certificate_expiry_timestamp_seconds";
 const CERTIFICATE_REQUESTS: &str = "lictor_sidecar_certificate_requests_total";
 const SERVER_CONNECTED: &str = "lictor_sidecar_server_connected";
@@ -132,12 +136,23 @@ fn describe_metrics() {
     describe_counter!(DROPPED_SPANS, "Trace spans that did not reach the collector");
     describe_counter!(BIND_FAILURES, "Listeners that could not be opened");
     describe_gauge!(CERTIFICATE_EXPIRY, "Expiry of the current certificate, as Unix time");
+    describe_gauge!(PROBLEMS, "Current problems, as lictor doctor reports them");
     describe_gauge!(LISTENER_EXPIRY, "Earliest expiry of a gateway's certificates, as Unix time");
     describe_counter!(CERTIFICATE_REQUESTS, "Certificate requests, by result");
     describe_gauge!(SERVER_CONNECTED, "1 while the configuration stream is open");
     describe_counter!(STREAM_FAILURES, "Configuration streams that broke or could not be opened");
     describe_gauge!(APPLICATION_UP, "1 while the application's metrics are merged in");
     describe_gauge!(STARTUP_SECONDS, Unit::Seconds, "Time from process start to each startup step");
+}
+
+pub(crate) fn set_problems(problems: &[ReportedProblem]) {
+    let label = |name: serde_json::Value| name.as_str().unwrap_or_default().to_owned();
+    for reported in (1..).map_while(|number| Code::try_from(number).ok()) {
+        let ProxyProblem { code, verdict, .. } = ProxyProblem::new(reported.into());
+        let count = problems.iter().filter(|problem| problem.code() == reported).count();
+        gauge!(PROBLEMS, "code" => label(json!(code)), "verdict" => label(json!(verdict)))
+            .set(count as f64);
+    }
 }
 
 /// A gauge cannot be removed, so a gateway without certificates reports infinity.

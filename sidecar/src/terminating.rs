@@ -69,7 +69,7 @@ struct Route {
 impl LinkedServices {
     pub(crate) fn new(state: &Arc<State>, limits: &Limits, drain: &Drain) -> Arc<Self> {
         let gateway = Inbound::new(Arc::clone(state), limits.clone(), drain.clone(), None);
-        let file_monitor = FileMonitor::start(Arc::clone(&state.failures), drain);
+        let file_monitor = FileMonitor::start(Arc::clone(state), drain);
         Arc::new(Self { gateway, table: Mutex::default(), file_monitor })
     }
 

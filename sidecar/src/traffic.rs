@@ -5,9 +5,11 @@
 //! therefore never delays a request, and every report starts with room for new series.
 
 mod counts;
+mod first_response;
 mod labels;
 pub(crate) mod peer_names;
 mod table;
+mod waits;
 
 use std::{
     collections::BTreeSet,
@@ -16,15 +18,19 @@ use std::{
     time::Instant,
 };
 
-use lictor_api::traffic::{MAX_SERIES_PER_REPORT, v1};
+use lictor_api::{
+    mesh::v1::ReportedProblem,
+    traffic::{MAX_SERIES_PER_REPORT, v1},
+};
 use tokio::sync::Notify;
 
 pub(crate) use self::{
     counts::{Call, FailureReason},
     labels::Labels,
     table::SeriesHint,
+    waits::Wait,
 };
-use self::{labels::SeriesKey, table::SeriesTable};
+use self::{first_response::FirstResponse, labels::SeriesKey, table::SeriesTable, waits::Waits};
 use crate::outcome::Class;
 
 /// The unreported calls and the open TCP connections of one proxy.
@@ -41,12 +47,36 @@ struct Counters {
     first_call: Notify,
     /// Each open connection holds a reference to its key. A report removes the unused keys.
     open: Mutex<BTreeSet<Arc<SeriesKey>>>,
+    waits: Waits,
 }
 
 /// Counts a TCP connection as open until it is dropped.
 #[derive(Debug)]
-pub(crate) struct OpenConnection {
-    _key: Arc<SeriesKey>,
+pub(crate) enum OpenConnection {
+    Followed(Box<FirstResponse>),
+    Overflow { _key: Arc<SeriesKey> },
+}
+
+impl OpenConnection {
+    /// Takes the totals of the caller's and the destination's bytes.
+    pub(crate) fn observe(&self, bytes: (u64, u64)) {
+        if let Self::Followed(first_response) = self {
+            first_response.observe(bytes, Instant::now);
+        }
+    }
+}
+
+impl Counters {
+    fn count(&self, labels: &Labels<&str>, hint: &SeriesHint, call: Call) {
+        let mut table = lock(&self.calls);
+        let is_first = table.is_empty();
+        let Some(counts) = table.find_or_insert(labels, hint) else { return };
+        counts.add(call);
+        drop(table);
+        if is_first {
+            self.first_call.notify_one();
+        }
+    }
 }
 
 impl Traffic {
@@ -57,15 +87,16 @@ impl Traffic {
 
     /// Counts a call, unless its peer is not a valid service name.
     pub(crate) fn count_call(&self, labels: &Labels<&str>, hint: &SeriesHint, call: Call) {
-        let labels = labels.with_linked_service(&self.linked_service);
-        let mut table = lock(&self.counters.calls);
-        let is_first = table.is_empty();
-        let Some(counts) = table.find_or_insert(&labels, hint) else { return };
-        counts.add(call);
-        drop(table);
-        if is_first {
-            self.counters.first_call.notify_one();
-        }
+        self.counters.count(&labels.with_linked_service(&self.linked_service), hint, call);
+    }
+
+    /// Returns the waiting calls of a pair.
+    pub(crate) fn wait_of(&self, labels: &Labels<&str>, now: Instant) -> Option<Arc<Wait>> {
+        self.counters.waits.of(&labels.with_linked_service(&self.linked_service).to_key()?, now)
+    }
+
+    pub(crate) fn waiting_calls(&self) -> Vec<ReportedProblem> {
+        self.counters.waits.problems(Instant::now())
     }
 
     /// Counts a TCP connection that was established ([`Class::Ok`]) or has failed. Any other result
@@ -80,18 +111,28 @@ impl Traffic {
             return None;
         }
         let call = Call { time: Instant::now(), failure, latency: None, is_unmatched: false };
-        self.count_call(labels, &SeriesHint::default(), call);
-        if failure.is_some() {
-            return None;
+        let open = failure.is_none().then(|| self.open_connection(labels, call.time)).flatten();
+        if !matches!(&open, Some(OpenConnection::Followed(it)) if it.counts_the_call()) {
+            self.count_call(labels, &SeriesHint::default(), call);
         }
+        open
+    }
+
+    fn open_connection(&self, labels: &Labels<&str>, now: Instant) -> Option<OpenConnection> {
         let mut key = labels.with_linked_service(&self.linked_service).to_key()?;
+        let mut wait = self.counters.waits.of(&key, now);
         let mut open = lock(&self.counters.open);
         if open.len() >= MAX_SERIES_PER_REPORT && !open.contains(&key) {
-            key = key.overflow();
+            (key, wait) = (key.overflow(), None);
         }
         let key = open.get(&key).cloned().unwrap_or_else(|| Arc::new(key));
         open.insert(Arc::clone(&key));
-        Some(OpenConnection { _key: key })
+        Some(match wait {
+            Some(wait) => {
+                OpenConnection::Followed(Box::new(FirstResponse::new(key, wait, &self.counters)))
+            }
+            None => OpenConnection::Overflow { _key: key },
+        })
     }
 
     pub(crate) fn has_calls(&self) -> bool {

@@ -60,8 +60,6 @@ tests:
         values: 1 1 0+0x20
       - series: lictor_sidecar_problems{pod="warned", code="certificate_not_replaced", verdict="warning"}
         values: 1+0x20
-      - series: lictor_sidecar_problems{pod="cut", code="disconnected", verdict="unknown"}
-        values: 1+0x20
       - series: lictor_sidecar_server_connected{pod="cut"}
         values: 0+0x20
     promql_expr_test:

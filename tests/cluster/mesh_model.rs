@@ -11,9 +11,11 @@ mod callers;
 mod catalog;
 mod client;
 mod deployment;
+mod diagnosis;
 mod entries;
 mod exclusions;
 mod fixed_seeds;
+mod listeners;
 mod model;
 mod operations;
 mod operator;
@@ -32,7 +34,7 @@ use std::{
 };
 
 use self::{
-    fixed_seeds::{FIXED_SEEDS, OPERATIONS_PER_SEED},
+    fixed_seeds::{FIXED_SEEDS, HIDDEN_FAULTS, OPERATIONS_PER_SEED},
     operations::Operation,
     run::Run,
 };
@@ -59,7 +61,11 @@ fn traffic_agrees_with_the_model() {
         sequence::parse(&fs::read_to_string(path).map_err(unreadable)?)
     });
     match (seeds, replay, minutes("LICTOR_MODEL_MINUTES")) {
-        (seeds, None, None) => seeds.unwrap_or(FIXED_SEEDS.into()).into_iter().for_each(check_seed),
+        (None, None, None) => {
+            check("the hidden faults", &HIDDEN_FAULTS, shorten_for);
+            FIXED_SEEDS.into_iter().for_each(check_seed);
+        }
+        (Some(seeds), None, None) => seeds.into_iter().for_each(check_seed),
         (None, Some(operations), None) => check("the replay", &operations, shorten_for),
         (None, None, Some(duration)) => {
             let started = Instant::now();
@@ -105,9 +111,13 @@ fn run_on_new_mesh(name: &str, operations: &[Operation]) -> Result<(), Failure> 
             performed += 1;
             // The proxies' logs use the same clock.
             println!("{:.3} {performed:>3} {operation:?}", jiff::Timestamp::now());
+            let before = run.model().clone();
             let step = run.perform(*operation)?;
+            let diagnosed = run.wait_for_diagnosis(&before)?;
             let (count, time) = (step.observations, step.reaction_time(|_| true).as_secs_f64());
-            println!("{count:>34} results, all as expected after {time:.1} s");
+            println!(
+                "{count:>34} results, all as expected after {time:.1} s; diagnosis: {diagnosed:.1?}"
+            );
             Ok(())
         })
     }));

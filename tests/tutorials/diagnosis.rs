@@ -77,7 +77,7 @@ fn local(port: u16) -> String {
 fn register_with_sidecar(agent: &Agent, name: &str, port: u16, check: &Value) {
     let (node, sidecar) = (format!("{name}-node"), format!("{name}-sidecar-proxy"));
     let proxy = json!({
-        "DestinationServiceName": name,
+        "DestinationServiceName": name, "DestinationServiceID": name,
         "Upstreams": [{ "DestinationName": "godo", "LocalBindPort": 5000 }],
     });
     for service in [

@@ -14,6 +14,13 @@ pub const NO_LEADER: &str = "No cluster leader";
 pub const NO_SERVERS: &str = "No known Consul servers";
 /// The datacenter is not reachable.
 pub const NO_DATACENTER: &str = "No path to datacenter";
+/// Starts the error of a secondary that cannot look up a token in the primary.
+// COMPAT: released servers send only this text, and released commands match it.
+pub const UNVERIFIED_TOKEN: &str = "ACL not found: the token is unknown here";
+/// Starts the error of a secondary that has not replicated any entries.
+// COMPAT: see `UNVERIFIED_TOKEN`.
+pub const MISSING_INTENTIONS: &str =
+    "this datacenter has no copy of the intentions of the primary datacenter";
 
 /// Describes a TLS handshake with a plaintext peer, such as an `https://` request to an HTTP port.
 pub(crate) const NO_TLS: &str = "the other side does not speak TLS";

@@ -446,6 +446,11 @@ impl LeaderTasks {
                 progress.clone(),
             )
         });
+        let leader = agent.clone();
+        term.restart_until_shutdown("leader.datacenters", move || {
+            let leader = leader.clone();
+            async move { leader.record_datacenters().await }
+        });
         let Some(secondary) = role.secondary.clone() else {
             let server = role.server.clone();
             return term.restart_until_shutdown("leader.epoch", move || {

@@ -30,7 +30,7 @@ use http::{StatusCode, header::DATE};
 use lictor_api::{
     client::{Answer, Client, ClientError},
     contract::{FILTERED_HEADER, MAY_BE_FILTERED_HEADER},
-    error::{chain, plain},
+    error::{UNVERIFIED_TOKEN, chain, plain},
     failure::{PathCause, UnappliedCause},
     mesh::MAX_REPORTED_TEXT_BYTES,
     names::prefix,
@@ -41,7 +41,7 @@ use lictor_api::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{hints::UNVERIFIED_TOKEN, output};
+use super::output;
 
 /// The last paragraph of the help for `explain` and `doctor`. This is a macro so that `concat!` can
 /// use it.

@@ -2,7 +2,9 @@
 
 mod authority;
 mod bypass;
+mod certificates;
 mod degraded;
+mod elsewhere;
 mod entries;
 mod envoy;
 mod facts;
@@ -10,7 +12,6 @@ mod gateways;
 mod judge;
 mod links;
 mod rebuild;
-mod remote_gateways;
 mod replication;
 mod traffic;
 mod wildcards;
@@ -85,8 +86,8 @@ warning. So do a gateway without a healthy instance, an unhealthy status of a ga
 a backend that denies its gateway. It also warns about a Destination that no terminating gateway
 links, and about a mesh gateway mode that is in use without a healthy mesh gateway.
 
-A gateway listener with a taken port or an unusable certificate counts as broken. The verdict is
-unknown if a proxy passes its health checks but does not respond to the servers.
+A proxy with a taken port or an unusable certificate counts as broken. The verdict is unknown if a
+healthy proxy does not respond to the servers, has not applied its configuration, or has hanging calls.
 
 Examples:
   lictor doctor
@@ -165,6 +166,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         federation: Federation::default(),
         ports: BTreeMap::new(),
         dns: None,
+        elsewhere: None,
         webhook: None,
         now: now(),
     };
@@ -185,7 +187,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
         (facts.gateways, facts.links, facts.rebuild) = (gateways, links, rebuild);
         (facts.envoy_problems, facts.degraded) = (envoys, degraded);
-        Box::pin(remote_gateways::omit(client, &mut facts)).await;
+        facts.elsewhere = Box::pin(elsewhere::omit(client, &mut facts)).await;
     }
     Ok(facts)
 }

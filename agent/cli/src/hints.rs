@@ -5,7 +5,7 @@
 
 use std::error::Error;
 
-use lictor_api::client::ClientError;
+use lictor_api::{client::ClientError, error::UNVERIFIED_TOKEN};
 
 use super::output;
 
@@ -15,8 +15,6 @@ const NO_LEADER_HINT: &str = "The cluster needs a leader, which requires a quoru
                               servers. Run 'lictor doctor' to see which servers are missing.";
 const REPLICATION_HINT: &str = "Run 'lictor operator replication status' to check the connection \
                                 to the primary datacenter.";
-/// Start of the 403 from a secondary that cannot look up a token in the primary.
-pub(crate) const UNVERIFIED_TOKEN: &str = "ACL not found: the token is unknown here";
 const UNVERIFIED_TOKEN_HINT: &str = "The token may be valid, but the primary datacenter \
     cannot confirm it. Check primary_datacenter and retry_join_wan on this datacenter's servers, \
     and read the server's log; see docs/operations/replication.md.";

@@ -26,7 +26,10 @@ use std::{
 
 use aws_lc_rs::digest;
 use bytes::Bytes;
-use lictor_api::types::acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, HIDDEN_SECRET};
+use lictor_api::{
+    error::UNVERIFIED_TOKEN,
+    types::acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, HIDDEN_SECRET},
+};
 use lictor_config::runtime::RuntimeConfig;
 use lictor_core::{
     acl::{
@@ -70,9 +73,7 @@ pub enum AclError {
     #[error("Permission denied: no server is available to resolve the token")]
     NoServers,
     /// The token is not known in this secondary datacenter, and the primary cannot be asked.
-    #[error(
-        "ACL not found: the token is unknown here, and the primary datacenter {datacenter:?} {problem}"
-    )]
+    #[error("{UNVERIFIED_TOKEN}, and the primary datacenter {datacenter:?} {problem}")]
     NoPrimary { datacenter: String, problem: &'static str },
 }
 

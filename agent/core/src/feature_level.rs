@@ -106,6 +106,8 @@ pub const PLAINTEXT_CALLS_LEVEL: u32 = 17;
 pub const REBUILD_LEVEL: u32 = 17;
 /// The feature level from which every server confirms its connected Envoys in each traffic round.
 pub const ENVOY_ROUNDS_LEVEL: u32 = 17;
+/// The feature level from which a cluster stores the names of the other datacenters.
+pub const KNOWN_DATACENTERS_LEVEL: u32 = 17;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

@@ -41,8 +41,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
     feature_level::{
-        ACL_AND_CLUSTER_ID_LEVEL, GATEWAY_API_LEVEL, PREPARED_QUERY_LEVEL, REPLICATION_LEVEL,
-        SERVICE_ROUTES_LEVEL,
+        ACL_AND_CLUSTER_ID_LEVEL, GATEWAY_API_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL,
     },
     msgpack::{self, DecodeError},
     state::{
@@ -250,7 +249,7 @@ impl Command {
             Self::PreparedQuery(_) => PREPARED_QUERY_LEVEL,
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
             Self::ObservedCalls(command) => command.feature_level(),
-            Self::Replication(_) => REPLICATION_LEVEL,
+            Self::Replication(command) => command.feature_level(),
             Self::GatewayRecords(_) => GATEWAY_API_LEVEL,
             Self::ConfigEntry(command) => command.feature_level(),
             Self::Intention(command) => command.feature_level(),

@@ -9,7 +9,10 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use lictor_api::types::replication::{DatacenterRole, ReplicationReport};
+use lictor_api::{
+    error::MISSING_INTENTIONS,
+    types::replication::{DatacenterRole, ReplicationReport},
+};
 use lictor_auth::{kubernetes::Kubernetes, login::Logins};
 use lictor_cluster::{
     acl::Acl, forward::Forwarder, prepared_query::Executor, rate::Bucket, views::Views,
@@ -39,6 +42,7 @@ use crate::events::Events;
 
 pub mod certificates;
 pub mod data_dir;
+mod datacenters;
 pub mod events;
 pub mod gauges;
 mod kubernetes;
@@ -141,10 +145,7 @@ pub enum ReloadError {
 
 /// A new secondary datacenter has not replicated the intentions of the named primary yet.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "this datacenter has no copy of the intentions of the primary datacenter {0:?} yet; run `lictor \
-     operator replication status` to see why"
-)]
+#[error("{MISSING_INTENTIONS} {0:?} yet; run `lictor operator replication status` to see why")]
 pub struct MissingIntentions(String);
 
 impl Agent {
@@ -171,7 +172,7 @@ impl Agent {
     /// Returns the state of replication, or `None` unless this agent is the leader.
     pub fn replication_report(&self) -> Option<ReplicationReport> {
         let role = self.role.as_ref().filter(|role| role.server.is_leader())?;
-        let (state, lost) = (self.store.snapshot(), self.pools.lost_datacenters());
+        let (state, lost) = (self.store.snapshot(), self.lost_datacenters());
         Some(replication::report(&self.config.load(), &state, &role.replication, &lost))
     }
 

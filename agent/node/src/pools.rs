@@ -10,7 +10,7 @@ mod lookup;
 mod servers;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
     sync::Arc,
@@ -180,18 +180,6 @@ impl Pools {
     pub fn namesakes(&self) -> Vec<Member> {
         let wan = self.wan.as_ref();
         wan.map(|pool| servers::namesakes(&pool.members(), &pool.tags())).unwrap_or_default()
-    }
-
-    /// Returns the datacenters with failed servers and no live one, sorted.
-    pub fn lost_datacenters(&self) -> Vec<String> {
-        let members = self.wan.as_ref().map(Pool::members).unwrap_or_default();
-        let with = |status| {
-            BTreeSet::from_iter(
-                members.iter().filter(|it| it.status == status).map(Member::datacenter),
-            )
-        };
-        let lost = &with(MemberStatus::Failed) - &with(MemberStatus::Alive);
-        lost.into_iter().map(str::to_owned).collect()
     }
 
     /// Waits until a task that a pool depends on has failed.

@@ -14,11 +14,11 @@ use std::{
 use lictor_api::{
     mesh::{
         ENVOY_VERSION_PREFIX, MAX_REPORTED_FAILURES, MAX_REPORTED_TEXT_BYTES, REPORT_PERIOD,
-        v1::{ConnectionFailure, ListenerProblem, SidecarStatus, listener_problem::Code},
+        v1::{ConnectionFailure, ReportedProblem, SidecarStatus},
     },
     names::{fold, prefix},
     server::v1::{ReportingProxy, StoreSidecarReportRequest},
-    types::proxy_problem::{ProxyProblem, ProxyProblemCode},
+    types::proxy_problem::ProxyProblem,
 };
 use lictor_consensus::ConsensusError;
 use tokio::time::Instant;
@@ -151,18 +151,13 @@ fn truncate_status(status: &SidecarStatus) -> SidecarStatus {
         certificate_expires_at: status.certificate_expires_at,
         failures: failures.collect(),
         problems: problems
-            .map(|it| ListenerProblem { detail: truncate(&it.detail), ..*it })
+            .map(|it| ReportedProblem {
+                detail: truncate(&it.detail),
+                upstream: truncate(&it.upstream),
+                caller: truncate(&it.caller),
+                ..*it
+            })
             .collect(),
-    }
-}
-
-fn problem_code(code: Code) -> ProxyProblemCode {
-    match code {
-        Code::ListenerClosed => ProxyProblemCode::ListenerClosed,
-        Code::CertificateUnusable => ProxyProblemCode::CertificateUnusable,
-        Code::CertificateNotReplaced => ProxyProblemCode::CertificateNotReplaced,
-        Code::CertificateExpiring => ProxyProblemCode::CertificateExpiring,
-        Code::Unspecified => ProxyProblemCode::Unknown,
     }
 }
 
@@ -178,7 +173,11 @@ fn estimate_report_bytes((node, proxy_id): &ProxyKey, report: &SidecarReport) ->
         ];
         size_of::<ConnectionFailure>() + texts.iter().map(|text| text.len()).sum::<usize>()
     });
-    let problems = report.status.problems.iter().map(|it| size_of_val(it) + it.detail.len());
+    let problems = report
+        .status
+        .problems
+        .iter()
+        .map(|it| size_of_val(it) + it.detail.len() + it.upstream.len() + it.caller.len());
     // The store has two copies of each key, one in each index.
     let keys = 2 * (node.len() + proxy_id.len());
     let texts = report.service.len() + report.status.version.len();
@@ -233,7 +232,7 @@ impl Server {
         self.lock_sidecar_reports().problem_reports(service, is_problem, Instant::now())
     }
 
-    /// Marks the Envoys among `proxies`, and returns the problems that the others report.
+    /// Marks the Envoys among `proxies`, and returns the problems of all.
     pub(crate) fn read_statuses(&self, proxies: &mut [ReportingProxy]) -> Vec<ProxyProblem> {
         let (store, mut problems) = (self.lock_sidecar_reports(), Vec::new());
         for ReportingProxy { node, proxy_id, is_envoy, .. } in proxies {
@@ -243,12 +242,14 @@ impl Server {
             let SidecarReport { service, status, .. } = &stored.report;
             *is_envoy = status.version.starts_with(ENVOY_VERSION_PREFIX);
             problems.extend(status.problems.iter().map(|problem| ProxyProblem {
-                code: problem_code(problem.code()),
                 service: service.clone(),
-                port: Some(problem.port),
+                port: Some(problem.port).filter(|port| *port != 0),
+                upstream: problem.upstream.clone(),
+                caller: problem.caller.clone(),
                 node: node.clone(),
                 proxy_id: proxy_id.clone(),
                 detail: problem.detail.clone(),
+                ..ProxyProblem::new(problem.code().into())
             }));
         }
         problems

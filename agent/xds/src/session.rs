@@ -110,6 +110,10 @@ impl Session {
         self.channels.iter().flat_map(Channel::problems).chain(translated)
     }
 
+    pub fn awaits_acknowledgement(&self) -> bool {
+        self.channels.iter().any(Channel::awaits_acknowledgement)
+    }
+
     fn channel(&self, kind: Kind) -> &Channel {
         &self.channels[kind as usize]
     }

@@ -160,7 +160,7 @@
         summary: "More than 5% of the connections to {{ $labels.service }} fail."
     # LictorSidecarCutOff covers a disconnected proxy.
     - alert: LictorProxyProblem
-      expr: max by (namespace, pod, code) (lictor_sidecar_problems{verdict!="warning", code!="disconnected"}) > 0
+      expr: max by (namespace, pod, code) (lictor_sidecar_problems{verdict!="warning"}) > 0
       for: 5m
       labels: {severity: critical}
       annotations:

@@ -79,6 +79,8 @@ impl Monitor<'_> {
             if !self.context.rebuild.is_done() {
                 security_records::restore(self.context).await;
                 tracing::info!(duration = ?started.elapsed(), "the servers' state is complete");
+                // A damaged checkpoint may have caused the rebuild.
+                self.checkpoint.send_modify(|_| {});
             }
             let report = |error: Option<String>| {
                 self.checkpoint.send_if_modified(|it| {

@@ -19,7 +19,11 @@ use std::{
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::{control::state::State, metrics, tls::material::LeafSummary};
+use crate::{
+    control::{problems, state::State},
+    metrics,
+    tls::material::LeafSummary,
+};
 
 /// How long a readiness request waits for a starting sidecar to become ready. kubelet probes at
 /// most once per second, so failing a probe just before readiness would delay the pod by a second.
@@ -165,6 +169,12 @@ impl Handle {
     /// Returns the current certificate.
     pub fn certificate(&self) -> Option<LeafSummary> {
         self.0.certs.current().borrow().as_ref().map(|identity| identity.leaf().clone())
+    }
+
+    pub(crate) fn update_problem_gauges(&self) {
+        metrics::set_problems(&Vec::from_iter(
+            self.proxies().flat_map(|it| problems::current(&it.0)),
+        ));
     }
 
     /// Returns the earliest expiry time of all certificates.

@@ -84,6 +84,7 @@ impl Error {
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum age of a stream. Jitter shortens it by up to half.
 const MAX_STREAM_AGE: Duration = Duration::from_secs(20 * 60);
+const RECHECK_DELAY: Duration = Duration::from_secs(60);
 /// Timeout for opening a replacement stream. The old stream is not read during this time.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -184,33 +185,33 @@ async fn read_stream(
     let mut moving = pin!(sleep(jittered_delay(MAX_STREAM_AGE)));
     loop {
         let message = tokio::select! {
-                    message = stream.messages.message() => message.map_err(Box::new)?,
-                    () = &mut moving => {
-                        // The old stream is not read meanwhile, so the new snapshot cannot be older than
-                        // the applied one.
-                        match timeout(REOPEN_TIMEOUT, ConfigStream::open(config, wanted.clone())).await {
-                            Ok(Ok(next)) => {
-                                stream = next;
-        order.begin_stream(&stream.cluster_id);
-                                connection.send_replace(Some(stream.channel.clone()));
-                            }
-                            Ok(Err(error)) => {
-                                let error = chain(&error);
-                                tracing::debug!(%error, "failed to replace the configuration stream");
-                            }
-                            Err(_) => tracing::debug!("timed out replacing the configuration stream"),
-                        }
-                        moving.set(sleep(jittered_delay(MAX_STREAM_AGE)));
-                        continue;
+            message = stream.messages.message() => message.map_err(Box::new)?,
+            () = &mut moving => {
+                // The old stream is not read meanwhile, so the new snapshot cannot be older than
+                // the applied one.
+                match timeout(REOPEN_TIMEOUT, ConfigStream::open(config, wanted.clone())).await {
+                    Ok(Ok(next)) => {
+                        stream = next;
+                        order.begin_stream(&stream.cluster_id);
+                        connection.send_replace(Some(stream.channel.clone()));
                     }
-                    changed = upstreams.changed() => {
-                        return Ok(if changed.is_ok() {
-                            ControlFlow::Continue(())
-                        } else {
-                            ControlFlow::Break(())
-                        });
+                    Ok(Err(error)) => {
+                        let error = chain(&error);
+                        tracing::debug!(%error, "failed to replace the configuration stream");
                     }
-                };
+                    Err(_) => tracing::debug!("timed out replacing the configuration stream"),
+                }
+                moving.set(sleep(jittered_delay(MAX_STREAM_AGE)));
+                continue;
+            }
+            changed = upstreams.changed() => {
+                return Ok(if changed.is_ok() {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                });
+            }
+        };
         let Some(message) = message else { return Ok(ControlFlow::Break(())) };
         if !order.admits(&snapshot, &message, Instant::now()) {
             return Err(Error::Older { theirs: message.index, ours: snapshot.index });
@@ -221,6 +222,12 @@ async fn read_stream(
             state.server_failure.send_replace(None);
             connection.send_replace(Some(stream.channel.clone()));
             tracing::info!(index = message.index, "configuration stream open");
+        }
+        // Only a whole configuration shows whether a change has corrected the skipped item.
+        if snapshot.rejection.is_some() && !message.snapshot {
+            let soon = tokio::time::Instant::now() + jittered_delay(RECHECK_DELAY);
+            let deadline = moving.deadline().min(soon);
+            moving.as_mut().reset(deadline);
         }
         for rejected in snapshot.apply(message) {
             let error = chain(&rejected);

@@ -50,6 +50,8 @@ pub(crate) struct StaleFilter {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Snapshot {
     pub(crate) index: u64,
+    /// The error of an item that was skipped since the last whole configuration.
+    pub(crate) rejection: Option<String>,
     pub(crate) roots: Option<Arc<Roots>>,
     pub(crate) proxy: Option<Arc<v1::Proxy>>,
     /// `None` until the server has sent a policy. No connection is allowed before that.
@@ -194,6 +196,9 @@ impl Snapshot {
             &mut rejected,
         );
         self.apply_linked_services(message.linked_services, &message.removed_linked_services);
+        if let Some(item) = rejected.first() {
+            self.rejection = Some(lictor_api::error::chain(item));
+        }
         rejected
     }
 

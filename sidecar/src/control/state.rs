@@ -13,10 +13,10 @@ use std::{
     mem,
     ops::Range,
     sync::{Arc, atomic::AtomicBool},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use lictor_api::{mesh::v1::ListenerProblem, upstream::Upstream};
+use lictor_api::{mesh::v1::ReportedProblem, upstream::Upstream};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -36,6 +36,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 pub(crate) struct State {
+    pub(crate) started: Instant,
     pub(crate) certs: Certs,
     /// Whether mesh handshakes offer a post-quantum key exchange.
     pub(crate) post_quantum: bool,
@@ -47,6 +48,8 @@ pub(crate) struct State {
     /// Upstreams from flags or annotations.
     pub(crate) local_upstreams: watch::Sender<Arc<Vec<Upstream>>>,
     pub(crate) listeners: watch::Sender<Listeners>,
+    /// The expiry problems of a terminating gateway's TLS files.
+    pub(crate) origin_problems: watch::Sender<Vec<ReportedProblem>>,
     /// Recent connection failures, shared by all proxies in this sidecar.
     pub(crate) failures: Arc<Failures>,
     pub(crate) telemetry: Arc<Telemetry>,
@@ -102,12 +105,13 @@ pub(crate) struct GatewayStatus {
     /// The first certificate that cannot be used.
     pub(crate) certificate_error: Option<String>,
     /// Each problem applies during a range of Unix seconds, so that an expiry needs no timer.
-    pub(crate) problems: Vec<(Range<i64>, ListenerProblem)>,
+    pub(crate) problems: Vec<(Range<i64>, ReportedProblem)>,
 }
 
 impl State {
     pub(crate) fn new(local_upstreams: Vec<Upstream>, post_quantum: bool) -> Self {
         Self {
+            started: Instant::now(),
             certs: Certs::new(post_quantum),
             post_quantum,
             listener_leaf: watch::Sender::default(),
@@ -116,6 +120,7 @@ impl State {
             policy: watch::Sender::default(),
             local_upstreams: watch::Sender::new(Arc::new(local_upstreams)),
             listeners: watch::Sender::default(),
+            origin_problems: watch::Sender::default(),
             failures: Arc::default(),
             telemetry: Arc::default(),
             traffic: Arc::default(),

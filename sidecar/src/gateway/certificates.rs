@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::{
     error::chain,
-    mesh::v1::{self, gateway_certificate::Source, listener_problem::Code},
+    mesh::v1::{self, gateway_certificate::Source, reported_problem::Code},
 };
 use lictor_rules::gateway::HostPattern;
 use rustls::sign::CertifiedKey;

@@ -1,14 +1,14 @@
-//! Predicts the problems that the expiry of a listener's certificate causes.
+//! Predicts the problems that the expiry of a gateway's certificate causes.
 
 use std::ops::Range;
 
-use lictor_api::mesh::v1::listener_problem::Code;
+use lictor_api::mesh::v1::reported_problem::Code;
 use x509_parser::certificate::Validity;
 
 /// The Unix seconds during which a problem applies, its code and its detail.
-pub(super) type TimedProblem = (Range<i64>, Code, String);
+pub(crate) type TimedProblem = (Range<i64>, Code, String);
 
-pub(super) const ALWAYS: Range<i64> = i64::MIN..i64::MAX;
+pub(crate) const ALWAYS: Range<i64> = i64::MIN..i64::MAX;
 
 /// The warning starts after the usual time of an automatic renewal.
 const MAX_WARNING_SECONDS: i64 = 14 * 86_400;
@@ -16,7 +16,7 @@ const WARNING_LIFETIME_DIVISOR: i64 = 5;
 
 /// `chain` starts with the leaf. An expired issuer is only a warning, because clients may know
 /// another path to a root.
-pub(super) fn problems(id: &str, chain: &[Validity]) -> Vec<TimedProblem> {
+pub(crate) fn problems(id: &str, chain: &[Validity]) -> Vec<TimedProblem> {
     let Some((leaf, issuers)) = chain.split_first() else { return Vec::new() };
     let (name, end) = (format!("the certificate {id}"), leaf.not_after.timestamp());
     let mut problems = vec![

@@ -9,14 +9,15 @@ mod passthrough;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use lictor_api::mesh::v1;
+use lictor_api::mesh::v1::{self, reported_problem::Code};
 use tokio::{sync::watch, time::sleep};
 
 use self::dispatch::Dispatcher;
-use super::sockets::Sockets;
+use super::{expiry::ALWAYS, sockets::Sockets};
 use crate::{
     config::Limits,
     control::{
+        problems::problem,
         snapshot::Snapshot,
         state::{GatewayStatus, State},
     },
@@ -87,9 +88,10 @@ impl SniGateway {
             addresses.into_iter().for_each(|address| self.listen(address));
         }
         let error = self.address_error.as_ref().or(self.sockets.first_error()).cloned();
+        let problems = error.iter().map(|it| (ALWAYS, problem(Code::ListenerClosed, it))).collect();
         let listener_error =
             error.or_else(|| (!has_certificate).then(|| "waiting for a certificate".to_owned()));
-        GatewayStatus { listener_error, ..GatewayStatus::default() }
+        GatewayStatus { problems, listener_error, ..GatewayStatus::default() }
     }
 
     fn listen(&mut self, address: SocketAddr) {

@@ -101,6 +101,7 @@ impl InboundRequests {
     ) -> Response<ResponseBody> {
         let proxy = self.inbound.proxy_settings();
         exchange.record.telemetry.set_route(&self.inbound.route_metrics(&proxy));
+        exchange.record.telemetry.begin_wait();
         if self.protocol(&proxy).is_none() {
             exchange.session().close();
         }

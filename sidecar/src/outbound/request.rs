@@ -68,6 +68,7 @@ impl Router {
         }
         let cluster = &self.clusters[split.cluster];
         exchange.record.telemetry.set_peer(cluster.handle.peer(None));
+        exchange.record.telemetry.begin_wait();
         let variables = &context.variables;
         split.request_headers.apply(&mut head.headers, variables);
         route.request_headers.apply(&mut head.headers, variables);

@@ -1,6 +1,6 @@
 //! Follows one request from its headers to the end of its response.
 
-use std::{net::SocketAddr, sync::Arc, time::Instant};
+use std::{mem, net::SocketAddr, sync::Arc, time::Instant};
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, request::Parts};
 use rand::RngExt as _;
@@ -17,7 +17,7 @@ use crate::{
     metrics::requests::{MAX_GRPC_STATUS, RequestSample, RouteMetrics},
     outcome::{Class, FailureCause, Outcome, Side},
     target::{GatewayHop, ServiceSubset},
-    traffic::{Call, FailureReason, Labels},
+    traffic::{Call, FailureReason, Labels, SeriesHint, Wait},
 };
 
 static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -71,6 +71,7 @@ pub(crate) struct RequestRecord {
     reported_failure: Option<Class>,
     /// False also for the response that this proxy makes for a client that has gone.
     has_response: bool,
+    is_waiting: bool,
     is_complete: bool,
     /// The destination of an outbound request, after redirects and failover.
     peer: Option<Arc<ServiceSubset>>,
@@ -104,6 +105,7 @@ impl RequestRecord {
             failure: None,
             reported_failure: None,
             has_response: false,
+            is_waiting: false,
             is_complete: false,
             peer: None,
             is_unmatched: false,
@@ -114,6 +116,42 @@ impl RequestRecord {
     /// Selects the request's metrics. A request without a route needs a slower lookup by labels.
     pub(crate) fn set_route(&mut self, route: &Arc<RouteMetrics>) {
         self.details.route = Some(Arc::clone(route));
+    }
+
+    /// Counts the request as waiting until its response. Its route must be final.
+    pub(crate) fn begin_wait(&mut self) {
+        let source = &*self.source;
+        let wait = self.series_hint().wait.get_or_init(|| {
+            let dialed = self.details.service_name(&source.service);
+            let labels = match source.side {
+                Side::Inbound => Labels::inbound(source.identity.as_ref()?.service_name()?),
+                Side::Outbound => Labels::outbound(dialed, dialed, ""),
+            };
+            source.traffic.wait_of(&labels.with_http_route(""), self.started)
+        });
+        if let Some(wait) = wait {
+            wait.begin(self.started);
+            self.is_waiting = true;
+        }
+    }
+
+    fn end_wait(&mut self) {
+        if mem::take(&mut self.is_waiting)
+            && let Some(wait) = self.wait()
+        {
+            wait.end(self.has_response);
+        }
+    }
+
+    fn wait(&self) -> Option<&Wait> {
+        self.series_hint().wait.get()?.as_deref()
+    }
+
+    fn series_hint(&self) -> &SeriesHint {
+        match &self.details.route {
+            Some(route) if self.source.side == Side::Outbound => &route.series_hint,
+            _ => &self.source.series_hint,
+        }
     }
 
     pub(crate) fn set_destination(&mut self, address: SocketAddr) {
@@ -144,6 +182,7 @@ impl RequestRecord {
         self.grpc_status = parse_grpc_status(headers);
         self.has_response = status.is_success() && self.grpc_status.is_none()
             || headers.get(&REASON).is_none_or(|reason| reason != Class::Reset.as_str());
+        self.end_wait();
         // An inbound response comes from the application, and not from a sidecar.
         if self.source.side == Side::Outbound {
             self.reported_failure = headers.get(&REASON).and_then(|reason| {
@@ -220,15 +259,18 @@ impl RequestRecord {
         };
         let labels = labels.in_datacenter(self.details.peer_datacenter.as_deref());
         let labels = labels.with_http_route(route.map_or("", |route| &*route.route));
-        let hint = route.map_or(&source.series_hint, |route| &route.series_hint);
         let (failure, latency) = (self.failure_reason(sample.result), Some(sample.duration));
         let call = Call { time, failure, latency, is_unmatched: self.is_unmatched };
-        source.traffic.count_call(&labels, hint, call);
+        source.traffic.count_call(&labels, self.series_hint(), call);
+        if let (None, Some(wait)) = (failure, self.wait()) {
+            wait.record_success(sample.duration);
+        }
     }
 }
 
 impl Drop for RequestRecord {
     fn drop(&mut self) {
+        self.end_wait();
         let (now, outcome, span) = (Instant::now(), self.take_outcome(), self.span.take());
         let (source, details) = (&*self.source, &self.details);
         let (side, service) = (source.side, details.service_name(&source.service));

@@ -1,15 +1,23 @@
 //! Checks the TLS files of linked services, so that a problem is visible before the first call.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+    time::Duration,
+};
 
+use lictor_api::mesh::v1::ReportedProblem;
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
 
 use crate::{
-    access_log::failures::{Failures, ProblemSource},
+    access_log::failures::{ProblemSource, unix_seconds_now},
+    control::{problems::problem, state::State},
+    gateway::expiry,
     inbound::backend::OriginTls,
+    metrics,
     net::drain::Drain,
 };
 
@@ -26,11 +34,11 @@ pub(super) type TlsByService = BTreeMap<String, Arc<OriginTls>>;
 pub(super) struct FileMonitor(watch::Sender<TlsByService>);
 
 impl FileMonitor {
-    pub(super) fn start(failures: Arc<Failures>, drain: &Drain) -> Self {
+    pub(super) fn start(state: Arc<State>, drain: &Drain) -> Self {
         let (sender, settings) = watch::channel(TlsByService::new());
         let stop = drain.tasks.shutdown().clone();
         drain.tasks.spawn_transient("TLS files of linked services", async move {
-            stop.run_until_cancelled(check_periodically(settings, &failures)).await;
+            stop.run_until_cancelled(check_periodically(settings, &state)).await;
         });
         Self(sender)
     }
@@ -46,30 +54,68 @@ impl FileMonitor {
     }
 }
 
-async fn check_periodically(mut settings: watch::Receiver<TlsByService>, failures: &Failures) {
+async fn check_periodically(mut settings: watch::Receiver<TlsByService>, state: &State) {
     loop {
         let (current, started) = (settings.borrow_and_update().clone(), Instant::now());
-        let problems = find_problems(&current).await;
-        failures.set_link_problems(ProblemSource::TlsFiles, problems);
+        check(&current, state).await;
         let pause = (started.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
         if let Ok(Err(_)) = timeout(pause, settings.changed()).await {
-            return failures.set_link_problems(ProblemSource::TlsFiles, BTreeMap::new());
+            return check(&TlsByService::new(), state).await;
         }
     }
 }
 
 /// Reads each combination of files once, and one combination at a time.
-async fn find_problems(settings: &TlsByService) -> BTreeMap<String, String> {
-    let (mut by_paths, mut problems) = (BTreeMap::new(), BTreeMap::new());
+async fn check(settings: &TlsByService, state: &State) {
+    let (mut by_paths, mut errors, mut expiring) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let now = unix_seconds_now().cast_signed();
     for (service, tls) in settings {
-        let paths = tls.paths();
-        let known: Option<Option<String>> = by_paths.get(&paths).cloned();
-        let problem = match known {
-            Some(problem) => problem,
-            None => tls.find_file_problem().await,
+        let checked = match by_paths.entry(tls.paths()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(tls.check_files().await),
         };
-        by_paths.insert(paths, problem.clone());
-        problems.extend(problem.map(|problem| (service.clone(), problem)));
+        errors.extend(checked.as_ref().err().map(|error| (service.clone(), error.clone())));
+        for (file, chain) in ["in CAFile", "in CertFile"].iter().zip(checked.iter().flatten()) {
+            let current = expiry::problems(file, chain)
+                .into_iter()
+                .filter(|(period, ..)| period.contains(&now));
+            expiring.extend(current.map(|(_, code, detail)| ReportedProblem {
+                upstream: service.clone(),
+                ..problem(code, &detail)
+            }));
+        }
     }
-    problems
+    let certificates = by_paths.values().flatten().flatten().flatten();
+    metrics::listener_expiry(certificates.map(|it| it.not_after.timestamp()).min());
+    state.failures.set_link_problems(ProblemSource::TlsFiles, errors);
+    state.origin_problems.send_replace(expiring);
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_api::mesh::v1::{self, reported_problem::Code};
+
+    use super::*;
+    use crate::control::problems;
+
+    #[tokio::test]
+    async fn ca_file_expires_with_its_last_certificate() {
+        let (state, file) =
+            (State::new(Vec::new(), false), tempfile::NamedTempFile::new().unwrap());
+        let certificate = |year| {
+            let mut parameters = rcgen::CertificateParams::default();
+            parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
+            parameters.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem()
+        };
+        for (years, is_expired) in [([2001, 2002], true), ([2001, 3000], false)] {
+            std::fs::write(&file, years.map(certificate).concat()).unwrap();
+            let settings =
+                v1::OriginTls { ca_path: file.path().display().to_string(), ..<_>::default() };
+            check(&[("db".to_owned(), Arc::new(OriginTls::new(settings)))].into(), &state).await;
+            let is_it = |it: &ReportedProblem| {
+                it.code() == Code::CertificateUnusable && it.upstream == "db"
+            };
+            assert_eq!(problems::current(&state).iter().any(is_it), is_expired);
+        }
+    }
 }

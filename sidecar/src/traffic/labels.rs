@@ -1,7 +1,8 @@
 //! The labels that identify a series of calls.
 
 use lictor_api::{
-    names::prefix, spiffe::is_service_name, traffic::v1, types::traffic::is_unidentified_caller,
+    mesh::v1::ReportedProblem, names::prefix, spiffe::is_service_name, traffic::v1,
+    types::traffic::is_unidentified_caller,
 };
 
 /// Maximum length of a label that is not validated. Service names have the same limit, so a full
@@ -98,6 +99,35 @@ impl Labels<String> {
     /// Returns the key that replaces this one beyond the limit on series.
     pub(super) fn overflow(&self) -> Self {
         Self { is_inbound: self.is_inbound, is_http: self.is_http, ..Self::default() }
+    }
+
+    pub(super) fn to_labels(&self) -> Labels<&str> {
+        let Self { is_inbound, is_http, is_plaintext, .. } = *self;
+        let Self {
+            peer, peer_datacenter, upstream, subset, route, gateway, linked_service, ..
+        } = self;
+        Labels {
+            is_inbound,
+            is_http,
+            is_plaintext,
+            peer,
+            peer_datacenter,
+            upstream,
+            subset,
+            route,
+            gateway,
+            linked_service,
+        }
+    }
+
+    /// For a terminating gateway, the upstream is its linked service.
+    pub(super) fn label_problem(&self, problem: ReportedProblem) -> ReportedProblem {
+        let (caller, upstream) = match self.is_inbound {
+            true => (self.peer.clone(), &self.linked_service),
+            false if self.upstream.is_empty() => (String::new(), &self.peer),
+            false => (String::new(), &self.upstream),
+        };
+        ReportedProblem { caller, upstream: upstream.clone(), ..problem }
     }
 
     pub(super) fn into_message(self, counts: v1::Series) -> v1::Series {

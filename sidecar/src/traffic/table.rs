@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::atomic::{AtomicU16, Ordering::Relaxed},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU16, Ordering::Relaxed},
+    },
     time::Instant,
 };
 
@@ -11,6 +14,7 @@ use lictor_api::traffic::{MAX_SERIES_PER_REPORT, v1};
 use super::{
     counts::Counts,
     labels::{Labels, SeriesKey},
+    waits::Wait,
 };
 
 /// Leaves room for one overflow series per side and protocol.
@@ -19,7 +23,11 @@ const MAX_NAMED_SERIES: usize = MAX_SERIES_PER_REPORT - 4;
 /// The position of the series that a route or connection has used last. It saves the lookup and its
 /// allocations. A stale position is harmless, because the labels are compared.
 #[derive(Debug, Default)]
-pub(crate) struct SeriesHint(AtomicU16);
+pub(crate) struct SeriesHint {
+    position: AtomicU16,
+    /// Set at the first request.
+    pub(crate) wait: OnceLock<Option<Arc<Wait>>>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct SeriesTable {
@@ -42,10 +50,10 @@ impl SeriesTable {
         labels: &Labels<&str>,
         hint: &SeriesHint,
     ) -> Option<&mut Counts> {
-        let mut position = usize::from(hint.0.load(Relaxed));
+        let mut position = usize::from(hint.position.load(Relaxed));
         if !self.series.get(position).is_some_and(|(key, _)| labels.matches(key)) {
             position = self.position_for(labels.to_key()?);
-            hint.0.store(u16::try_from(position).unwrap_or_default(), Relaxed);
+            hint.position.store(u16::try_from(position).unwrap_or_default(), Relaxed);
         }
         Some(&mut self.series[position].1)
     }

@@ -18,11 +18,14 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
+use http::Method;
 use lictor_api::{
     client::{Client, Config},
+    traffic::MAX_ROUND_REUSE,
     types::traffic::{TRAFFIC_PATH, TrafficSummary},
 };
 use tokio::{
+    process::Command,
     task::JoinSet,
     time::{Instant, MissedTickBehavior, interval, sleep},
 };
@@ -35,6 +38,7 @@ const USAGE: &str = "usage: traffic-load ADDRESS SERVER-PID SIDECARS SERVICES PH
 const READ_INTERVAL: Duration = Duration::from_secs(2);
 /// The server keeps 15 minutes, and the totals must cover two phases and their start.
 const MAX_PHASE_SECONDS: u64 = 300;
+const DOCTOR_RUNS: usize = 7;
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const TOTALS_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -49,6 +53,7 @@ struct Benchmark {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let benchmark = Benchmark::from_arguments().context(USAGE)?;
+    benchmark.register_sidecars().await?;
     let mut sidecars = JoinSet::new();
     for index in 0..benchmark.sidecars {
         sidecars.spawn(Sidecar { fleet: Arc::clone(&benchmark.fleet), index }.run());
@@ -105,7 +110,41 @@ impl Benchmark {
         let (median, slowest) = (latencies[latencies.len() / 2], latencies[latencies.len() - 1]);
         println!();
         println!("{} reads: median {median:.0?}, slowest {slowest:.0?}", latencies.len());
+        self.time_doctor().await?;
         self.check_totals().await
+    }
+
+    /// `doctor` needs a report from each registered sidecar.
+    async fn register_sidecars(&self) -> anyhow::Result<()> {
+        for index in 0..self.sidecars {
+            let registration = Sidecar { fleet: Arc::clone(&self.fleet), index }.registration();
+            self.client
+                .send(Method::PUT, "/v1/catalog/register", &[], registration.to_string().into())
+                .await?
+                .success()?;
+        }
+        Ok(())
+    }
+
+    async fn time_doctor(&self) -> anyhow::Result<()> {
+        let (program, mut times) = (env::current_exe()?.with_file_name("lictor"), Vec::new());
+        for _ in 0..DOCTOR_RUNS {
+            sleep(MAX_ROUND_REUSE).await;
+            let started = Instant::now();
+            let output = Command::new(&program)
+                .args(["doctor", "-http-addr", self.client.base()])
+                .output()
+                .await?;
+            times.push(started.elapsed());
+            let report = String::from_utf8_lossy(&output.stdout);
+            ensure!(
+                report.contains(" calls ") && !report.contains("\nunknown"),
+                "doctor lacks evidence:\n{report}"
+            );
+        }
+        times.sort();
+        println!("lictor doctor: {times:.2?}");
+        Ok(())
     }
 
     async fn wait_for_all(&self, condition: &str, count: &AtomicUsize) -> anyhow::Result<()> {

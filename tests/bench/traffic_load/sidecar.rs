@@ -106,6 +106,17 @@ impl Sidecar {
         }
     }
 
+    pub(crate) fn registration(&self) -> serde_json::Value {
+        let service = self.service_name(0);
+        serde_json::json!({
+            "Node": format!("node-{}", self.index), "Address": "127.0.0.2",
+            "Service": {
+                "Kind": "connect-proxy", "Service": format!("{service}-proxy"), "Port": 20_000,
+                "Proxy": {"DestinationServiceName": service},
+            },
+        })
+    }
+
     /// Returns the name of the service that is `offset` positions after this sidecar's service.
     fn service_name(&self, offset: usize) -> String {
         format!("service-{}", (self.index + offset) % self.fleet.services)

@@ -16,6 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
+    sync::watch,
     task::{JoinHandle, JoinSet},
     time::interval,
 };
@@ -31,6 +32,7 @@ pub(super) const GRPC_PREFIX_BYTES: usize = 5;
 pub(super) struct Application {
     machine: Local,
     task: JoinHandle<()>,
+    pub(super) is_hung: watch::Sender<bool>,
 }
 
 impl Application {
@@ -38,14 +40,22 @@ impl Application {
         let machine = machine.local();
         let address = (Ipv4Addr::UNSPECIFIED, instance.port());
         let listener = machine.run(TcpListener::bind(address)).unwrap();
+        let (is_hung, hang) = watch::channel(false);
         let task = machine.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 while connections.try_join_next().is_some() {}
-                connections.spawn(serve(stream, instance));
+                connections.spawn(serve(stream, instance, hang.clone()));
             }
         });
-        Self { machine, task }
+        Self { machine, task, is_hung }
+    }
+
+    /// Starts an unrelated program, which closes every connection.
+    pub(super) fn close_all(machine: &Machine, listener: TcpListener) -> Self {
+        let machine = machine.local();
+        let task = machine.spawn(async move { while listener.accept().await.is_ok() {} });
+        Self { machine, task, is_hung: watch::Sender::default() }
     }
 
     /// Closes the port and all connections.
@@ -55,9 +65,14 @@ impl Application {
     }
 }
 
-async fn serve(stream: TcpStream, instance: Instance) -> anyhow::Result<()> {
+async fn serve(
+    stream: TcpStream,
+    instance: Instance,
+    mut hang: watch::Receiver<bool>,
+) -> anyhow::Result<()> {
+    hang.wait_for(|is_hung| !is_hung || instance.0.protocol() != Protocol::Tcp).await?;
     stream.set_nodelay(true)?;
-    let service = service_fn(move |request| respond(request, instance));
+    let service = service_fn(move |request| respond(request, instance, hang.clone()));
     match instance.0.protocol() {
         Protocol::Tcp => serve_tcp(stream, instance).await?,
         Protocol::Http => {
@@ -85,7 +100,9 @@ async fn serve_tcp(stream: TcpStream, instance: Instance) -> io::Result<()> {
 async fn respond(
     request: Request<Incoming>,
     instance: Instance,
+    mut hang: watch::Receiver<bool>,
 ) -> anyhow::Result<Response<impl Body<Data = Bytes, Error = Infallible>>> {
+    hang.wait_for(|is_hung| !is_hung).await?;
     let messages = messages(instance, request.uri().path());
     request.into_body().collect().await?;
     let is_grpc = instance.0.protocol() == Protocol::Grpc;

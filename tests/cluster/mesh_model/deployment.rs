@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use super::{
     application::Application,
     entries::entries,
+    listeners,
     model::{Fault, Model},
     registration::Registration,
     topology::{Caller, Dc, Instance, Node, Part},
@@ -33,8 +34,9 @@ pub(super) struct Deployment {
     /// The applications and proxies in the catalog.
     registered: BTreeSet<Part>,
     applications: BTreeMap<Instance, Application>,
-    /// The proxies' tokens, by service.
-    tokens: BTreeMap<&'static str, String>,
+    pub(super) port_holder: Option<Application>,
+    /// The request that creates each proxy's token.
+    tokens: BTreeMap<Part, Value>,
     written_entries: Vec<Value>,
     wan: Wan,
     hosts: BTreeMap<Node, Host>,
@@ -48,11 +50,12 @@ impl Deployment {
             let path = "/v1/internal/qualified-namespaces/prod";
             put(mesh.server(model, dc), path, &Value::Null);
         }
+        listeners::write_certificate(&mesh, model);
         mesh.write_entries(model);
         let instances = model.instances.iter().flat_map(|instance| instance.processes());
         let callers = Caller::ALL.map(Part::Caller);
         let parts = Vec::from_iter(instances.chain(Part::gateways()).chain(callers));
-        mesh.create_tokens(model, &parts);
+        mesh.create_tokens(model);
         parts.into_iter().for_each(|part| mesh.add(part));
         mesh
     }
@@ -67,20 +70,33 @@ impl Deployment {
         let router = network.machine("router", Ipv4Addr::new(10, 0, 0, 254));
         let wan = Wan::between(router, &Vec::from_iter(&sites[0]), &Vec::from_iter(&sites[1]));
         let hosts = Node::all().zip(sites.into_iter().flatten().map(Host::new)).collect();
-        let (registered, applications, tokens, written_entries) = Default::default();
-        Self { registered, applications, tokens, written_entries, wan, hosts, _network: network }
+        let (registered, applications, port_holder, tokens, written_entries) = Default::default();
+        Self {
+            registered,
+            applications,
+            port_holder,
+            tokens,
+            written_entries,
+            wan,
+            hosts,
+            _network: network,
+        }
     }
 
-    fn create_tokens(&mut self, model: &Model, parts: &[Part]) {
-        for registration in parts.iter().copied().map(Registration::of) {
-            if !self.tokens.contains_key(registration.service) {
-                let token = create_token(self.server(model, Dc::Dc1), &registration);
-                self.tokens.insert(registration.service, token);
-            }
+    fn create_tokens(&mut self, model: &Model) {
+        let sidecars = Instance::all().filter(|it| !it.is_external()).map(Part::Sidecar);
+        let proxies = sidecars.chain(Part::gateways()).chain(Caller::ALL.map(Part::Caller));
+        for (number, part) in proxies.enumerate() {
+            let token = create_token(self.server(model, Dc::Dc1), number, &Registration::of(part));
+            self.tokens.insert(part, token);
         }
         wait_for("replicated tokens", || {
             let list = get(self.server(model, Dc::Dc2), "/v1/acl/tokens")?.to_string();
-            self.tokens.values().all(|token| list.contains(token)).then_some(()).ok_or(list)
+            self.tokens
+                .values()
+                .all(|token| list.contains(token["AccessorID"].as_str().unwrap()))
+                .then_some(())
+                .ok_or(list)
         });
     }
 
@@ -146,10 +162,21 @@ impl Deployment {
         }
     }
 
-    pub(super) fn inject(&mut self, part: Part, fault: Fault) {
+    pub(super) fn inject(&mut self, model: &Model, part: Part, fault: Fault) {
         match (fault, part.node()) {
             (Fault::Killed, _) => self.for_each_process(part, Self::kill_process),
             (Fault::Paused, _) => self.signal(part, Signal::SIGSTOP),
+            (Fault::Hung, _) => self.set_hung(part, true),
+            (Fault::TokenDeleted, _) => {
+                let path =
+                    format!("/v1/acl/token/{}", self.tokens[&part]["AccessorID"].as_str().unwrap());
+                send_until_accepted(
+                    self.server(model, Dc::Dc1),
+                    &Method::DELETE,
+                    &path,
+                    &Value::Null,
+                );
+            }
             (Fault::CutOff, Some(node)) => {
                 net::isolate(self.machine(node), self.machine(Node::Callers(node.dc()))).unwrap();
             }
@@ -157,13 +184,22 @@ impl Deployment {
         }
     }
 
-    pub(super) fn repair(&mut self, part: Part, fault: Fault) {
+    pub(super) fn repair(&mut self, model: &Model, part: Part, fault: Fault) {
         match (fault, part.node()) {
             (Fault::Killed, _) => self.for_each_process(part, Self::start_process),
             (Fault::Paused, _) => self.signal(part, Signal::SIGCONT),
+            (Fault::Hung, _) => self.set_hung(part, false),
+            (Fault::TokenDeleted, _) => {
+                put(self.server(model, Dc::Dc1), "/v1/acl/token", &self.tokens[&part])
+            }
             (Fault::CutOff, Some(node)) => net::reconnect(self.machine(node)),
             (Fault::CutOff, None) => self.wan.set_dropped(&self.wan_users(part), false),
         }
+    }
+
+    fn set_hung(&self, part: Part, is_hung: bool) {
+        let Part::Application(instance) = part else { panic!("{part:?} cannot hang") };
+        self.applications[&instance].is_hung.send_replace(is_hung);
     }
 
     fn wan_users(&self, wan: Part) -> Vec<Ipv4Addr> {
@@ -187,7 +223,8 @@ impl Deployment {
             }
             _ => {
                 let registration = Registration::of(part);
-                let command = registration.command(&self.tokens[registration.service]);
+                let command =
+                    registration.command(self.tokens[&part]["SecretID"].as_str().unwrap());
                 self.host_of(part).spawn(&registration.id, &command);
             }
         }
@@ -227,12 +264,12 @@ pub(super) fn put(machine: &Machine, path: &str, body: &Value) {
     send_until_accepted(machine, &Method::PUT, path, body);
 }
 
-fn create_token(server: &Machine, proxy: &Registration) -> String {
-    let name = proxy.service.replace('.', "-");
+fn create_token(server: &Machine, number: usize, proxy: &Registration) -> Value {
+    let name = format!("proxy-{number}");
     put(server, "/v1/acl/policy", &json!({"Name": name, "Rules": proxy.acl_rules()}));
     let request = json!({"Policies": [{"Name": name}]});
     let token = wait_for("a new token", || federation::put(server, "/v1/acl/token", &request));
-    token["SecretID"].as_str().unwrap().to_owned()
+    Value::from_iter(["AccessorID", "SecretID", "Policies"].map(|key| (key, token[key].clone())))
 }
 
 fn entry_path(entry: &Value) -> String {

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{
+    listeners::{TLS_LISTENER, tls_listener},
     model::{Access, Config, Resolver, Source},
     topology::{Caller, Dc, Protocol, Service, Version},
 };
@@ -30,9 +31,11 @@ pub(super) fn entries(config: &Config) -> Vec<Value> {
     let links = json!({"Services": link.as_slice()});
     all.push(entry("terminating-gateway", TERMINATING_GATEWAY, links));
     let exposed = Service::ALL.into_iter().filter(|it| !config.unexposed.contains(it));
-    let listeners = json!({"Listeners": Value::from_iter(exposed.clone().map(ingress_listener))});
+    let open = exposed.clone().filter(|it| config.closed_listener != Some(*it));
+    let listeners = json!({"Listeners": Value::from_iter(open.map(ingress_listener))});
     all.push(entry("ingress-gateway", Caller::IngressGateway.name(), listeners));
-    let listeners = json!({"Listeners": Service::ALL.map(api_listener)});
+    let listeners = Service::ALL.map(api_listener).into_iter().chain([tls_listener()]);
+    let listeners = json!({"Listeners": Value::from_iter(listeners)});
     all.push(entry("api-gateway", Caller::ApiGateway.name(), listeners));
     all.extend(exposed.map(api_route));
     all
@@ -115,8 +118,10 @@ fn api_listener(service: Service) -> Value {
 
 fn api_route(service: Service) -> Value {
     let (name, services) = (listener_name(service), json!([{"Name": service.name()}]));
-    let parents = json!([{"Name": Caller::ApiGateway.name(), "SectionName": name}]);
+    let parent = |listener| json!({"Name": Caller::ApiGateway.name(), "SectionName": listener});
+    let mut parents = vec![parent(name.as_str())];
     if service.protocol() == Protocol::Tcp {
+        parents.push(parent(TLS_LISTENER));
         return entry("tcp-route", &name, json!({"Parents": parents, "Services": services}));
     }
     entry("http-route", &name, json!({"Parents": parents, "Rules": [{"Services": services}]}))

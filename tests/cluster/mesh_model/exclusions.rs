@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::{
-    model::{Expected, Fault, Model, Source},
+    model::{Expected, Model, Source},
     operations::Operation,
     topology::{Caller, Flow, Instance, Node, Part, Service},
 };
@@ -23,6 +23,8 @@ enum Scope {
     Change(fn(Flow, &Expected, &Expected) -> bool),
     /// The flow's calls may follow an outdated state for this long.
     Delay(Duration, fn(Flow, &Expected) -> bool),
+    /// `explain` may miss that the flow fails.
+    Diagnosis(fn(&Model, Flow, &Expected) -> bool),
     /// A stream to the instance may outlive its permission.
     Revocation(fn(Instance) -> bool),
 }
@@ -57,7 +59,7 @@ const EXCLUSIONS: &[Exclusion] = &[
     Exclusion {
         reason: "Envoy has no parallel attempts, so calls wait for a silent endpoint that passes its checks",
         scope: Scope::Routing(|model, flow, expected| {
-            let is_silent = |part| model.faults.get(part).is_some_and(|it| *it != Fault::Killed);
+            let is_silent = |part: &Part| model.is_silent(*part);
             flow.caller == Caller::EnvoyShop && expected.parts.iter().any(is_silent)
         }),
     },
@@ -78,6 +80,13 @@ const EXCLUSIONS: &[Exclusion] = &[
     Exclusion {
         reason: "Envoy keeps the open streams of a denied caller",
         scope: Scope::Revocation(Instance::has_envoy),
+    },
+    Exclusion {
+        reason: "Envoy does not report its calls, so `explain` sees only its configuration",
+        scope: Scope::Diagnosis(|model, flow, expected| {
+            let is_silent = expected.parts.iter().any(|part| model.is_silent(*part));
+            flow.caller == Caller::EnvoyShop && (is_silent || !expected.hung.is_empty())
+        }),
     },
 ];
 
@@ -105,4 +114,8 @@ pub(super) fn has_delay(flow: Flow, expected: &Expected, delay: Duration) -> boo
 
 pub(super) fn has_revocation(instance: Instance) -> bool {
     find(|scope| matches!(scope, Scope::Revocation(applies) if applies(instance))).is_some()
+}
+
+pub(super) fn has_diagnosis(model: &Model, flow: Flow, expected: &Expected) -> bool {
+    find(|scope| matches!(scope, Scope::Diagnosis(it) if it(model, flow, expected))).is_some()
 }

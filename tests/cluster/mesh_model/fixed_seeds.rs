@@ -5,11 +5,29 @@ use super::{
     model::{Access, Fault, Mode, Model, Resolver},
     operations::Operation::{self, *},
     sequence::generate,
-    topology::{Flow, Instance, Node, Part},
+    topology::{Dc, Flow, Instance, Node, Part, Service},
 };
 
 pub(super) const FIXED_SEEDS: [u64; 2] = [3292, 4963];
 pub(super) const OPERATIONS_PER_SEED: usize = 16;
+
+const TCP_APPLICATION: Part = Part::Application(Instance(Service::Db, Dc::Dc1, 1));
+const HTTP_APPLICATION: Part = Part::Application(Instance(Service::Api, Dc::Dc2, 1));
+const SIDECAR: Part = Part::Sidecar(Instance(Service::Feed, Dc::Dc2, 2));
+
+/// Faults that pass every health check. No short seed has all of them.
+pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
+    SetCertificateExpired(true),
+    SetCertificateExpired(false),
+    Break(SIDECAR, Fault::TokenDeleted),
+    Repair(SIDECAR),
+    TakePort(Service::Legacy),
+    FreePort,
+    Break(TCP_APPLICATION, Fault::Hung),
+    Break(HTTP_APPLICATION, Fault::Hung),
+    Repair(TCP_APPLICATION),
+    Repair(HTTP_APPLICATION),
+];
 
 /// An operation, and the state after it.
 type Combination = fn(Operation, &Model) -> bool;

@@ -20,7 +20,15 @@ values! {
 
     pub(super) enum Mode { None, Local, Remote }
 
-    pub(super) enum Fault { Killed, Paused, CutOff }
+    pub(super) enum Fault {
+        Killed,
+        Paused,
+        CutOff,
+        /// An application accepts new calls, but does not respond.
+        Hung,
+        /// A sidecar keeps serving without updates.
+        TokenDeleted,
+    }
 }
 
 /// The meaning of all config entries.
@@ -35,6 +43,8 @@ pub(super) struct Config {
     pub(super) admin_routes: BTreeMap<Service, Version>,
     /// The services without a route in the ingress gateway and the API gateway.
     pub(super) unexposed: BTreeSet<Service>,
+    /// The service without a listener in the ingress gateway, while the test takes its port.
+    pub(super) closed_listener: Option<Service>,
     pub(super) is_legacy_linked: bool,
 }
 
@@ -46,6 +56,10 @@ pub(super) struct Model {
     pub(super) instances: BTreeSet<Instance>,
     pub(super) in_maintenance: BTreeSet<Instance>,
     pub(super) faults: BTreeMap<Part, Fault>,
+    /// Another program has the ingress gateway's port for this service.
+    pub(super) taken_port: Option<Service>,
+    /// Concerns the API gateway's TLS listener, which leads to [`Service::Db`].
+    pub(super) is_certificate_expired: bool,
     pub(super) wan_round_trip_ms: u16,
     /// Root rotations since the last state without a fault.
     pub(super) missed_rotations: u8,
@@ -55,6 +69,8 @@ pub(super) struct Model {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Expected {
     pub(super) instances: BTreeSet<Instance>,
+    /// The instances that get calls, but do not respond.
+    pub(super) hung: BTreeSet<Instance>,
     pub(super) may_be_denied: bool,
     pub(super) may_fail: bool,
     /// The number of targets without a reachable instance.
@@ -76,6 +92,7 @@ impl Model {
             splitters: BTreeMap::new(),
             admin_routes: BTreeMap::new(),
             unexposed: BTreeSet::new(),
+            closed_listener: None,
             is_legacy_linked: true,
         };
         Self {
@@ -84,6 +101,8 @@ impl Model {
             instances: Instance::all().filter(|it| !it.is_spare()).collect(),
             in_maintenance: BTreeSet::new(),
             faults: BTreeMap::new(),
+            taken_port: None,
+            is_certificate_expired: false,
             wan_round_trip_ms: 0,
             missed_rotations: 0,
         }
@@ -101,6 +120,10 @@ impl Model {
 
     pub(super) fn has_fault(&self, part: Part) -> bool {
         self.faults.contains_key(&part)
+    }
+
+    pub(super) fn is_silent(&self, part: Part) -> bool {
+        matches!(self.faults.get(&part), Some(Fault::Paused | Fault::CutOff))
     }
 
     /// Returns whether a process passes its health checks. A paused one does, because its kernel
@@ -131,7 +154,9 @@ impl Model {
 
     pub(super) fn is_exposed(&self, flow: Flow) -> bool {
         let config = self.config_in(flow.caller.dc());
-        !flow.caller.is_gateway() || !config.unexposed.contains(&flow.service)
+        let is_taken =
+            flow.caller == Caller::IngressGateway && self.taken_port == Some(flow.service);
+        !flow.caller.is_gateway() || !(is_taken || config.unexposed.contains(&flow.service))
     }
 
     fn is_in_mesh(&self, instance: Instance) -> bool {
@@ -175,13 +200,16 @@ impl Model {
                 None => expected.may_fail = true,
             }
         }
+        let hangs = |it: &Instance| self.faults.get(&Part::Application(*it)) == Some(&Fault::Hung);
+        expected.hung = expected.instances.extract_if(.., hangs).collect();
+        expected.may_fail |= !expected.hung.is_empty();
         expected
     }
 
     /// Returns the healthy instances of `target` with a working path, and adds to `parts`.
     fn reachable(&self, flow: Flow, target: Target, parts: &mut BTreeSet<Part>) -> Vec<Instance> {
         let (dc, subset) = target;
-        let works = |part: &Part| self.is_passing(*part) && !self.has_fault(*part);
+        let works = |part: &Part| self.is_passing(*part) && !self.is_silent(*part);
         let mut reachable = Vec::new();
         for instance in flow.service.instances(dc) {
             let is_selected = subset.is_none_or(|version| version == instance.version());

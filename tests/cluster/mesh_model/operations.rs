@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use self::Operation::*;
 use super::{
     deployment::Deployment,
+    listeners,
     model::{Access, Fault, Mode, Model, Resolver, Source},
     operator,
     topology::{Caller, Dc, Instance, Node, Part, Protocol, Service, Version},
@@ -35,6 +36,9 @@ pub(super) enum Operation {
     SetExposed(Service, bool),
     SetLegacyLinked(bool),
     SetMode(Mode),
+    TakePort(Service),
+    FreePort,
+    SetCertificateExpired(bool),
     RotateRoot,
     /// Restores a snapshot with other intentions in the primary, and repairs it as an operator does.
     Rebuild,
@@ -79,6 +83,12 @@ const GENERATORS: &[(u32, Generator)] = &[
     (1, |rng, _| Some(Break(machine(rng), Fault::Paused))),
     (3, |rng, _| Some(Break(machine(rng), Fault::CutOff))),
     (2, |rng, _| Some(Break(one_of(rng, [Part::ProxyWan, Part::Wan]), Fault::CutOff))),
+    (2, |rng, model| Some(Break(Part::Application(instance(rng, model)?), Fault::Hung))),
+    (2, |rng, model| Some(Break(Part::Sidecar(instance(rng, model)?), Fault::TokenDeleted))),
+    (2, |rng, _| Some(TakePort(service(rng)))),
+    (6, |_, _| Some(FreePort)),
+    (1, |_, _| Some(SetCertificateExpired(true))),
+    (6, |_, _| Some(SetCertificateExpired(false))),
     (14, |rng, model| model.faults.keys().choose(rng).copied().map(Repair)),
     (3, |rng, model| process(rng, model).map(Restart)),
     (1, |rng, _| Some(Restart(machine(rng)))),
@@ -136,6 +146,12 @@ impl Operation {
             SetExposed(it, is_exposed) => include(&mut model.config.unexposed, it, !is_exposed),
             SetLegacyLinked(is_linked) => model.config.is_legacy_linked = is_linked,
             SetMode(mode) => model.config.mode = mode,
+            TakePort(it) if model.taken_port.is_none() => model.taken_port = Some(it),
+            FreePort => model.taken_port = None,
+            // The certificate must reach the gateway before it expires.
+            SetCertificateExpired(it) if model.faults.is_empty() => {
+                model.is_certificate_expired = it
+            }
             RotateRoot if model.missed_rotations < MAX_MISSED_ROTATIONS => {
                 model.missed_rotations += 1
             }
@@ -143,6 +159,13 @@ impl Operation {
             Rebuild if model.faults.is_empty() => {}
             DelayWan(millis) => model.wan_round_trip_ms = millis,
             Break(it, fault) if can_break(model, it, fault) => _ = model.faults.insert(it, fault),
+            // The token would not reach the secondary.
+            Repair(it)
+                if model.faults.get(&it) == Some(&Fault::TokenDeleted)
+                    && model.has_fault(Part::Wan) =>
+            {
+                return None;
+            }
             Repair(it) => _ = model.faults.remove(&it),
             Restart(it) if it.node().is_some() && can_disturb(model, it) => {}
             _ => return None,
@@ -160,14 +183,19 @@ impl Operation {
                 instance.processes().into_iter().rev().for_each(|it| mesh.remove(it))
             }
             SetMaintenance(instance, is_on) => mesh.set_maintenance(instance, is_on),
+            TakePort(service) => {
+                mesh.port_holder = Some(listeners::take_port(mesh, after, service))
+            }
+            FreePort => mesh.port_holder.take().unwrap().kill(),
+            SetCertificateExpired(_) => listeners::replace_certificate(mesh, after),
             RotateRoot => mesh.rotate_root(after),
             Rebuild => operator::restore_and_rebuild(mesh, after),
             DelayWan(_) => mesh.delay_wan(after),
-            Break(part, fault) => mesh.inject(part, fault),
-            Repair(part) => mesh.repair(part, before.faults[&part]),
+            Break(part, fault) => mesh.inject(before, part, fault),
+            Repair(part) => mesh.repair(before, part, before.faults[&part]),
             Restart(part) => {
-                mesh.inject(part, Fault::Killed);
-                mesh.repair(part, Fault::Killed);
+                mesh.inject(before, part, Fault::Killed);
+                mesh.repair(before, part, Fault::Killed);
             }
             _ => mesh.write_entries(after),
         }
@@ -182,6 +210,7 @@ impl Operation {
                 Dc::ALL.map(|dc| (Part::TerminatingGateway(dc, 1), Fault::Killed)).into()
             }
             Restart(part) => vec![(part, Fault::Killed)],
+            Break(_, Fault::TokenDeleted) => Vec::new(),
             Break(part, fault) => vec![(part, fault)],
             Repair(part) => vec![(part, before.faults[&part])],
             _ => Vec::new(),
@@ -199,7 +228,9 @@ fn can_break(model: &Model, part: Part, fault: Fault) -> bool {
     let is_possible = match part {
         // The model has no notion of a caller with outdated routes, so callers only restart.
         _ if matches!(part.node(), Some(Node::Callers(_))) => false,
-        Part::Application(_) => fault == Fault::Killed,
+        Part::Application(_) => matches!(fault, Fault::Killed | Fault::Hung),
+        Part::Sidecar(_) if fault == Fault::TokenDeleted => !model.has_fault(Part::Wan),
+        _ if matches!(fault, Fault::Hung | Fault::TokenDeleted) => false,
         Part::Machine(_) => true,
         Part::ProxyWan | Part::Wan => fault == Fault::CutOff,
         _ => fault != Fault::CutOff,

@@ -1,7 +1,8 @@
-//! Performs operations on a running mesh, and checks two properties after each:
+//! Performs operations on a running mesh, and checks three properties after each:
 //!
 //! 1. Traffic agrees with the model before a deadline.
 //! 2. Until then, each deviation has an excuse in the [`Timeline`].
+//! 3. The [`diagnosis`] agrees with the model before a deadline.
 
 use std::{
     cmp::Reverse,
@@ -16,6 +17,7 @@ use super::{
     callers::{self, Observation, Outcome},
     catalog,
     deployment::Deployment,
+    diagnosis::{self, Failures},
     model::Model,
     operations::Operation,
     timeline::Timeline,
@@ -30,12 +32,14 @@ const AGREEING_CALLS: usize = 3;
 /// A slower call has waited for a timeout, which counts as a deviation.
 const MAX_CALL_TIME: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 const MAX_REPORTED_PROBLEMS: usize = 8;
 
 pub(super) struct Run {
     observations: Receiver<Observation>,
     timeline: Timeline,
+    failures: Failures,
     /// Calls are free to fail while the mesh starts.
     ready_since: Option<Instant>,
     pub(super) mesh: Deployment,
@@ -57,7 +61,13 @@ impl Run {
     pub(super) fn start() -> Self {
         let timeline = Timeline::new(Model::initial(), Instant::now());
         let mesh = Deployment::start(timeline.model());
-        Self { observations: callers::start(&mesh), timeline, ready_since: None, mesh }
+        Self {
+            observations: callers::start(&mesh),
+            timeline,
+            failures: Failures::default(),
+            ready_since: None,
+            mesh,
+        }
     }
 
     pub(super) fn wait_until_ready(&mut self) -> Result<(), String> {
@@ -76,6 +86,33 @@ impl Run {
             after.faults.is_empty() && self.timeline.disturbed_parts(started, started).is_empty();
         let step = Step::new(started, self.new_destinations(&before));
         self.wait_for_agreement(step, if is_calm { CHANGE_DEADLINE } else { FAULT_DEADLINE })
+    }
+
+    pub(super) fn model(&self) -> &Model {
+        self.timeline.model()
+    }
+
+    /// `before` is the state before the last operation. Returns the time until the agreement.
+    pub(super) fn wait_for_diagnosis(&mut self, before: &Model) -> Result<Duration, String> {
+        let mut step = Step::new(Instant::now(), BTreeSet::new());
+        let (mut commands, mut next_report) =
+            (diagnosis::commands(before, self.model()), REPORT_INTERVAL);
+        loop {
+            let wrong =
+                diagnosis::disagreements(&commands, &self.mesh, self.model(), &self.failures);
+            self.judge_observations(&mut step)?;
+            let (remaining, problems): (_, Vec<String>) = wrong.into_iter().unzip();
+            commands = remaining;
+            let elapsed = step.started.elapsed();
+            let Some(first) = problems.first() else { return Ok(elapsed) };
+            if elapsed > FAULT_DEADLINE {
+                return Err(report("wrong diagnoses", &problems));
+            } else if elapsed > next_report {
+                println!("  still waiting: {first}");
+                next_report *= 4;
+            }
+            pause(DIAGNOSIS_INTERVAL);
+        }
     }
 
     /// Returns the instances that each caller must start to use.
@@ -139,9 +176,10 @@ impl Run {
         recent.into_iter().map(|observed| self.describe(step, observed)).chain(unused).collect()
     }
 
-    fn judge_observations(&self, step: &mut Step) -> Result<(), String> {
+    fn judge_observations(&mut self, step: &mut Step) -> Result<(), String> {
         let mut problems = Vec::new();
         for observed in self.observations.try_iter() {
+            self.failures.record(&observed);
             let agrees = self.timeline.agrees(&observed);
             let is_checked = self.ready_since.is_some_and(|since| since < observed.ended);
             if !agrees && is_checked && !self.timeline.excuses(&observed) {

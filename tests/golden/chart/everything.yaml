@@ -2388,11 +2388,11 @@ spec:
           severity: critical
       - alert: LictorAgentCertificateExpires
         annotations:
-          description: After it expires, servers reject each other. Run `lictor doctor`
-            in each server pod to see the file.
+          description: After it expires, connections to the server fail. Run `lictor doctor`
+            in each server pod.
           summary: A TLS certificate of the servers, or its CA, expires within 14 days.
-        expr: min(consul_agent_tls_cert_expiry{job="mesh-server"}) < 14 * 24 * 3600
-        for: 1h
+        expr: max(consul_lictor_tls_overdue{job="mesh-server"}) > 0
+        for: 5m
         labels:
           severity: critical
     - name: lictor-replication
@@ -2474,6 +2474,16 @@ spec:
           * 3600
         labels:
           severity: warning
+      - alert: LictorWebhookCertificateExpires
+        annotations:
+          description: After it expires, sidecar injection fails. The operator's log shows
+            the error.
+          summary: The operator has failed to renew the webhook's certificate.
+        expr: min(lictor_operator_webhook_certificate_expiry_timestamp_seconds) - time()
+          < 6 * 3600
+        for: 5m
+        labels:
+          severity: critical
     - name: lictor-sidecars
       rules:
       - alert: LictorCertificateEnds
@@ -2505,14 +2515,25 @@ spec:
         for: 5m
         labels:
           severity: warning
+      - alert: LictorProxyProblem
+        annotations:
+          description: Run `lictor doctor` in a server pod to see the problem and its
+            fix.
+          summary: The proxy of {{ $labels.namespace }}/{{ $labels.pod }} reports {{ $labels.code
+            }}.
+        expr: max by (namespace, pod, code) (lictor_sidecar_problems{verdict!="warning"})
+          > 0
+        for: 5m
+        labels:
+          severity: critical
       - alert: LictorGatewayCertificateExpires
         annotations:
           description: Renew the listener's certificate and its chain.
           summary: A certificate of the gateway {{ $labels.namespace }}/{{ $labels.pod
             }} expires within 14 days.
-        expr: min by (namespace, pod) (lictor_sidecar_listener_certificate_expiry_timestamp_seconds)
-          - time() < 14 * 24 * 3600
-        for: 1h
+        expr: max by (namespace, pod) (lictor_sidecar_problems{code="certificate_expiring"})
+          > 0
+        for: 5m
         labels:
           severity: warning
       - alert: LictorRequestsHang

@@ -54,6 +54,8 @@ pub(crate) fn page_fails_no_call(cluster: &Cluster) {
         wait_for_text(&format!("{source} api.NS - plaintext"), || Ok(follow("## 3.")));
     }
     wait_for_text("without mTLS bypassed the intentions", || Ok(doctor(cluster)));
+    wait_for_text("but the calls bypass the mesh", || explain(cluster, "web"));
+    wait_for_text("has no sidecar, and api.NS is in permissive", || explain(cluster, "visitor"));
     wait_for_text("they work only without mTLS", || {
         cluster.lictor(&["intention", "plan", "-default-deny"])
     });
@@ -64,7 +66,12 @@ pub(crate) fn page_fails_no_call(cluster: &Cluster) {
     wait_for_text("web.NS api.NS - - ", || Ok(follow("## 3.")));
     follow("## 6.");
     wait_for_text("reset by peer", || Ok(format!("{:?}", call(cluster, "visitor", "http://api"))));
+    assert!(explain(cluster, "visitor").is_err_and(|report| report.contains("requires mTLS")));
     load.finish(true);
+}
+
+fn explain(cluster: &Cluster, caller: &str) -> Result<String, String> {
+    cluster.lictor(&["explain", &format!("{NAMESPACE}/{caller}"), "api"])
 }
 
 pub(crate) fn refused_callers_have_names(cluster: &Cluster) {

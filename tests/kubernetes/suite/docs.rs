@@ -35,18 +35,10 @@ const EXCLUDED_COMMAND_MARKERS: [&str; 11] = [
 ];
 
 /// A shell wrapper for `kubectl`. It uses the workloads' namespace by default, and replaces the
-/// busybox image because the cluster may not reach that image's registry. Other tests leave failed
-/// calls behind, so `doctor` may fail in its traffic step. It is retried while proxies reconnect.
+/// busybox image because the cluster may not reach that image's registry.
 const KUBECTL_WRAPPER: &str = r#"
 kubectl() {
   case "$*" in
-    *"/lictor doctor")
-      local deadline=$((SECONDS + 60))
-      until report=$(command kubectl "$@") ||
-        [ "$(awk '/^(broken|unknown) / { print $2 }' <<<"$report" | sort -u)" = traffic ]; do
-        ((SECONDS < deadline)) || { echo "$report" >&2; return 1; }
-        sleep 1
-      done ;;
     "run "*) shift; command kubectl run --command "${@/busybox/$TOOLS}" ;;
     *) command kubectl --namespace=lictor-demo "$@" ;;
   esac
@@ -86,6 +78,7 @@ pub(crate) fn commands(cluster: &Cluster) {
     for expected in ["/lictor doctor", "nslookup", "lictor-operator-webhook-ca"] {
         assert!(script.contains(expected), "{expected} is run: {script}");
     }
+    crate::intentions::wait_for_healthy_mesh(cluster);
     let done = cluster.run("bash", &["-euxo", "pipefail", "-c", &script], "");
     done.unwrap_or_else(|error| panic!("{error}"));
     cluster.kubectl(&["-n", SYSTEM, "delete", "secret", "lictor-metrics"]);

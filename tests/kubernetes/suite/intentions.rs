@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::{
     chain,
-    kubectl::{Cluster, DEMO, SYSTEM, eventually},
+    kubectl::{Cluster, DEMO, eventually},
     stream::Stream,
     workloads,
 };
@@ -53,17 +53,17 @@ pub(crate) fn deletion(cluster: &Cluster) {
 pub(crate) fn bypass_is_reported(cluster: &Cluster) {
     let event = cluster.event(DEMO, "PortsOpen", "japan-app");
     assert!(event.contains("no transparent proxy"), "{event}");
-    let lictor = |command: &[&str]| {
-        let exec = ["-n", SYSTEM, "exec", "lictor-server-0", "--", "/lictor"];
-        cluster.try_kubectl(&[&exec[..], command].concat())
-    };
-    // Calls that failed while the pods started can make both commands exit with 1.
-    let doctor = lictor(&["doctor"]).unwrap_or_else(|report| report);
+    let doctor = wait_for_healthy_mesh(cluster);
     let bypass = doctor.lines().find(|line| line.contains("can bypass the mesh"));
     assert!(bypass.is_some_and(|line| line.contains("corp-app")), "{doctor}");
     let explain =
-        eventually("a warning exits with 0", 90, || lictor(&["explain", "corp-app", "japan-app"]));
+        cluster.lictor(&["explain", "corp-app", "japan-app"]).expect("a warning exits with 0");
     assert!(explain.contains("The mesh allows corp-app to call japan-app, but"), "{explain}");
     assert!(explain.contains("the catalog does not show their upstreams"), "{explain}");
     assert!(!explain.contains("corp-app reaches japan-app"), "{explain}");
+}
+
+/// Returns the report of `doctor` once the failed calls of earlier steps have left its last minute.
+pub(crate) fn wait_for_healthy_mesh(cluster: &Cluster) -> String {
+    eventually("doctor exits with 0", 120, || cluster.lictor(&["doctor"]))
 }

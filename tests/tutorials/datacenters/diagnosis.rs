@@ -51,6 +51,22 @@ fn plan_suggest_and_doctor_cover_the_secondary_and_miss_it() {
 }
 
 #[test]
+fn datacenter_is_missed_after_a_restart_until_its_removal() {
+    let mut primary = Member::primary(&json!({}));
+    let mut secondary = primary.secondary("dc2", &json!({}));
+    within(LIMIT, "the record", || {
+        primary.agent.process.log().contains("datacenter recorded").then_some(())
+    });
+    secondary.kill();
+    primary.kill();
+    primary.restart();
+    primary.wait_for_warning("all servers of datacenter dc2");
+    assert!(!primary.run("force-leave -wan -prune any.dc3").status.success());
+    assert!(primary.run("force-leave -wan -prune any.dc2").status.success());
+    assert_eq!(primary.report().problems, []);
+}
+
+#[test]
 fn gateway_of_another_datacenter_causes_no_warning() {
     let primary = Member::primary(&json!({}));
     let secondary = primary.secondary("dc2", &json!({}));
@@ -60,10 +76,17 @@ fn gateway_of_another_datacenter_causes_no_warning() {
     }
     primary
         .must("PUT /v1/agent/service/register", &json!({"Name": "running", "Kind": "api-gateway"}));
+    primary.write(&json!({"Kind": "service-defaults", "Name": "shop", "Protocol": "http"}));
+    primary.write(&json!({"Kind": "service-resolver", "Name": "shop", "ConnectTimeout": "1s"}));
+    let rules = json!([{"Services": [{"Name": "shop"}]}]);
+    primary.write(&json!({"Kind": "http-route", "Name": "shop", "Parents": [{"Name": "running"}], "Rules": rules}));
+    primary.must("PUT /v1/agent/service/register", &json!({"Name": "shop"}));
     secondary.wait_for_entries_of(&primary);
     within(LIMIT, "only the warning about the stopped gateway", || {
         let report = text(&secondary.run("doctor"));
-        (report.contains("stopped has no healthy") && !report.contains("running has no"))
-            .then_some(())
+        let is_alarm = |line: &str| {
+            line.starts_with("warning") && (line.contains("running") || line.contains("shop"))
+        };
+        (report.contains("stopped has no healthy") && !report.lines().any(is_alarm)).then_some(())
     });
 }

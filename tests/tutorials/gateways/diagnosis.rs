@@ -45,7 +45,9 @@ fn listener_problems_are_reported_without_any_request() {
             let page = fetch::get(&format!("http://{metrics}/metrics"));
             let line = page.lines().find(|line| line.starts_with(EXPIRY_GAUGE))?;
             let value: f64 = line.rsplit_once(' ')?.1.parse().ok()?;
-            (value as i64 == expiry).then_some(())
+            let problems =
+                format!(r#"problems{{code="certificate_unusable",verdict="broken"}} {code}"#);
+            (value as i64 == expiry && page.contains(&problems)).then_some(())
         });
     }
 }

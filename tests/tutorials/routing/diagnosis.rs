@@ -188,6 +188,33 @@ fn hung_application_is_broken() {
 }
 
 #[test]
+fn calls_without_a_timeout_are_reported_while_they_hang() {
+    let mut mesh = Mesh::start("http");
+    mesh.write_entry("service-defaults", "db", json!({"Protocol": "tcp"}));
+    let applications = ["api", "db"].map(|name| {
+        let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+        mesh.start_sidecar(name, name, hung.local_addr().unwrap().port(), 1);
+        mesh.agent.wait_for_passing(&format!("{name}-sidecar-proxy"), 1);
+        hung
+    });
+    let _healthy = mesh.start_instance("cache", "cache");
+    let [api, db, _] = mesh.start_caller(["api", "db", "cache"]);
+    let _requests = [api, db].map(|client| [(); 4].map(|()| client.start_request("GET /", &[])));
+    for command in ["doctor", "explain web api", "explain web db"] {
+        mesh.expect_output(
+            command,
+            2,
+            &["for the caller web", "gets no responses for the upstream"],
+        );
+    }
+    mesh.expect_output("explain web cache", 0, &["web reaches cache"]);
+    drop(applications);
+    eventually("the end of the problems", || {
+        (!crate::text(&mesh.agent.cli(&["doctor"])).contains("gets no responses")).then_some(())
+    });
+}
+
+#[test]
 fn sidecar_without_a_stream_makes_a_deny_uncertain() {
     check_proxy_without_a_stream(Mesh::start("tcp"));
 }

@@ -22,6 +22,7 @@ use crate::{
 
 /// Its other blocks configure agents and Prometheus, so only its config entries are examples here.
 const MONITORING_PAGE: &str = "operations/monitoring.md";
+const RECOVERY_ROUNDS: usize = 50;
 
 #[test]
 fn examples_work_in_reading_order() {
@@ -77,13 +78,18 @@ fn write_entry(shop: &Shop, block: &Block, place: &str) {
     pages::write_example(agent, &shop.with_local_addresses(&block.text), place);
 
     // The servers also accept entries that cause an outage, such as an empty default subset.
-    // The traffic step is ignored, because earlier checks cause failures on purpose.
-    let output = agent.cli(&["explain", "-format=json", "web", "api", "-path", "/v1/items"]);
-    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    let is_reachable = report["Findings"].as_array().unwrap().iter().all(|it| {
-        it["Subject"] == "traffic" || it["Verdict"] == "ok" || it["Verdict"] == "warning"
+    let mut report = String::new();
+    let is_reachable = (0..RECOVERY_ROUNDS).any(|_| {
+        let output = agent.cli(&["explain", "web", "api", "-path", "/v1/items"]);
+        report = text(&output);
+        if !output.status.success() {
+            // Earlier checks cause failures on purpose. Only later successes end that verdict.
+            let header = behavior::token_header(shop);
+            (0..20).for_each(|_| drop(shop.client.send("GET /v1/items", &[&header])));
+        }
+        output.status.success()
     });
-    assert!(is_reachable, "{place} cuts off the service api: {report:#}");
+    assert!(is_reachable, "{place} cuts off the service api: {report}");
 }
 
 fn run_commands(agent: &Agent, block: &Block, place: &str) {

@@ -141,6 +141,8 @@ pub struct StatusProblem {
     pub kind: String,
     pub name: String,
     pub condition: StatusCondition,
+    /// The parents of a route, or the gateway itself.
+    pub gateways: Vec<String>,
 }
 
 /// The routes from a gateway's listeners to one backend.

@@ -1,6 +1,9 @@
-//! The current problems of sidecars and gateways. `lictor doctor`, `explain` and `top` share them.
+//! The current problems of sidecars and gateways. `lictor doctor`, `explain`, `top`, the web UI and
+//! the alerts take their verdicts from here.
 
 use serde::{Deserialize, Serialize};
+
+use crate::mesh::v1::reported_problem::Code;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -8,13 +11,33 @@ pub struct ProxyProblem {
     pub code: ProxyProblemCode,
     /// The service that the proxy represents.
     pub service: String,
-    /// The port of the affected listener. `None` if the problem affects the whole proxy.
+    /// The port of the affected listener of a gateway.
     pub port: Option<u32>,
+    /// Set if the problem affects only the calls to this upstream.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub upstream: String,
+    /// Set if the problem affects only the calls from this service.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub caller: String,
+    /// Empty, like the ID and the detail, if the token may not read the node.
     pub node: String,
     #[serde(rename = "ProxyID")]
     pub proxy_id: String,
-    /// Only for display.
+    pub verdict: ProblemVerdict,
+    /// A verb phrase with the proxy as its subject. This and the next fields are only for display.
+    pub effect: String,
     pub detail: String,
+    pub fix: String,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProblemVerdict {
+    Broken,
+    Warning,
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// The earlier variants are the more severe ones.
@@ -25,15 +48,88 @@ pub enum ProxyProblemCode {
     ListenerClosed,
     /// The certificate has expired, or no version of it could be loaded.
     CertificateUnusable,
-    /// The proxy passes its health checks but does not respond to the servers. It may follow old
-    /// intentions and routes.
+    /// The mesh certificate is missing or has expired.
+    IdentityUnusable,
+    /// The proxy passes its health checks but does not respond to the servers.
     Disconnected,
+    ConfigNotApplied,
+    /// Several calls wait, and no other call of the pair gets a response.
+    CallsHang,
+    /// Like `CallsHang`, for so few calls that they may be long polls.
+    CallWaits,
+    /// Like `Disconnected`, while older servers cannot confirm their Envoys.
+    Unconfirmed,
     /// The new version of a certificate is invalid, so the previous one stays in use.
     CertificateNotReplaced,
     /// The renewal of the certificate or of its chain is overdue.
     CertificateExpiring,
+    IdentityExpiring,
     /// A problem that a newer version reports.
     #[default]
     #[serde(other)]
     Unknown,
+}
+
+impl ProxyProblem {
+    /// Returns a problem with the verdict, the effect and the fix of `code`.
+    pub fn new(code: ProxyProblemCode) -> Self {
+        use ProblemVerdict::{Broken, Unknown, Warning};
+        use ProxyProblemCode as Code;
+        const CHECK_CA: &str = "check its token and the servers' CA; its log has the cause";
+        const CHECK_APPLICATION: &str = "check whether the called application hangs, unless these \
+                                         calls are long polls or uploads";
+        let (verdict, effect, fix) = match code {
+            Code::ListenerClosed => {
+                (Broken, "does not listen", "free the port, or correct the listener")
+            }
+            Code::CertificateUnusable => {
+                (Broken, "fails TLS handshakes", "correct or renew the certificate")
+            }
+            Code::IdentityUnusable => (Broken, "has no valid mesh certificate", CHECK_CA),
+            Code::Disconnected => (
+                Unknown,
+                "does not respond to the servers, so it may follow old intentions and routes",
+                "check that it runs a current version, that its token is valid, and that its agent \
+                 is connected; its log has the cause",
+            ),
+            Code::ConfigNotApplied => (
+                Unknown,
+                "has not applied its whole configuration",
+                "read its log, and check that it runs a current version",
+            ),
+            Code::CallsHang => (Unknown, "gets no responses", CHECK_APPLICATION),
+            Code::CallWaits => (Warning, "waits for a response", CHECK_APPLICATION),
+            Code::Unconfirmed => (
+                Warning,
+                "is not confirmed as connected",
+                "upgrade all servers; unless the proxy is Envoy, also check its token and its agent",
+            ),
+            Code::CertificateNotReplaced => {
+                (Warning, "keeps an old certificate", "correct the new certificate and its key")
+            }
+            Code::CertificateExpiring => {
+                (Warning, "needs a new certificate", "renew the certificate and its chain")
+            }
+            Code::IdentityExpiring => (Warning, "has not renewed its mesh certificate", CHECK_CA),
+            Code::Unknown => (Unknown, "has a problem", "read its log, and upgrade the servers"),
+        };
+        Self { code, verdict, effect: effect.to_owned(), fix: fix.to_owned(), ..Self::default() }
+    }
+}
+
+impl From<Code> for ProxyProblemCode {
+    fn from(code: Code) -> Self {
+        match code {
+            Code::ListenerClosed => Self::ListenerClosed,
+            Code::CertificateUnusable => Self::CertificateUnusable,
+            Code::IdentityUnusable => Self::IdentityUnusable,
+            Code::ConfigNotApplied => Self::ConfigNotApplied,
+            Code::CallsHang => Self::CallsHang,
+            Code::CallWaits => Self::CallWaits,
+            Code::CertificateNotReplaced => Self::CertificateNotReplaced,
+            Code::CertificateExpiring => Self::CertificateExpiring,
+            Code::IdentityExpiring => Self::IdentityExpiring,
+            Code::Unspecified => Self::Unknown,
+        }
+    }
 }

@@ -52,7 +52,7 @@ pub(crate) fn start_command(kind: ServiceKind, name: &str) -> String {
 
 /// An unhealthy condition is a warning, because the other routes keep working.
 pub(crate) fn status_finding(problem: &StatusProblem) -> Finding {
-    let StatusProblem { kind, name, condition } = problem;
+    let StatusProblem { kind, name, condition, .. } = problem;
     let StatusCondition { condition_type, status, reason, message, resource } = condition;
     let listener = resource.as_ref().filter(|it| !it.section_name.is_empty());
     let listener = listener.map(|it| format!(" for listener {}", it.section_name));

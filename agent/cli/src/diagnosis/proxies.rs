@@ -1,6 +1,8 @@
-//! Judges the current problems of proxies, for `lictor doctor`, `explain` and `top`.
+//! Describes the current problems of proxies, for `lictor doctor`, `explain` and `top`.
 
-use lictor_api::types::proxy_problem::{ProxyProblem, ProxyProblemCode as Code};
+use std::cmp::Reverse;
+
+use lictor_api::types::proxy_problem::{ProblemVerdict, ProxyProblem};
 
 use super::{Finding, Verdict, reported_line};
 
@@ -13,7 +15,9 @@ pub(crate) fn findings<'a>(problems: impl IntoIterator<Item = &'a ProxyProblem>)
     let problems = Vec::from_iter(problems);
     let groups =
         problems.chunk_by(|a, b| (a.code, &a.service, a.port) == (b.code, &b.service, b.port));
-    let mut findings = groups.map(|group| finding(group[0], group.len() - 1));
+    let mut findings = Vec::from_iter(groups.map(|group| finding(group[0], group.len() - 1)));
+    findings.sort_by_key(|finding| Reverse(finding.verdict));
+    let mut findings = findings.into_iter();
     let mut listed = Vec::from_iter(findings.by_ref().take(MAX_LISTED));
     if let Some(next) = findings.next() {
         let text = format!("{} more services or listeners have problems", 1 + findings.count());
@@ -23,33 +27,26 @@ pub(crate) fn findings<'a>(problems: impl IntoIterator<Item = &'a ProxyProblem>)
 }
 
 fn finding(problem: &ProxyProblem, similar: usize) -> Finding {
-    let (verdict, effect, fix) = match problem.code {
-        Code::ListenerClosed => {
-            (Verdict::Broken, "does not listen", "free the port, or correct the listener")
-        }
-        Code::CertificateUnusable => {
-            (Verdict::Broken, "fails TLS handshakes", "correct or renew the certificate")
-        }
-        Code::Disconnected => (
-            Verdict::Unknown,
-            "does not respond to the servers, so it may follow old intentions and routes",
-            "check that it runs a current version, that its token is valid, and that its agent \
-             is connected; its log has the cause",
-        ),
-        Code::CertificateNotReplaced => (
-            Verdict::Warning,
-            "keeps an old certificate",
-            "correct the new certificate and its key",
-        ),
-        Code::CertificateExpiring => {
-            (Verdict::Warning, "needs a new certificate", "renew the certificate and its chain")
-        }
-        Code::Unknown => (Verdict::Warning, "has a problem", "read its log"),
+    let ProxyProblem { service, node, proxy_id, effect, fix, caller, upstream, .. } = problem;
+    let verdict = match problem.verdict {
+        ProblemVerdict::Broken => Verdict::Broken,
+        ProblemVerdict::Unknown => Verdict::Unknown,
+        ProblemVerdict::Warning => Verdict::Warning,
     };
-    let ProxyProblem { service, node, proxy_id, port, detail, .. } = problem;
-    let mut text = format!("the proxy {proxy_id} of {service} on {node} {effect}");
-    if let Some(port) = port {
-        text = format!("{text} on port {port}: {}", reported_line(detail));
+    let mut text = match node.as_str() {
+        "" => format!("a proxy of {service} on a node that the token cannot read {effect}"),
+        _ => format!("the proxy {proxy_id} of {service} on {node} {effect}"),
+    };
+    let port = problem.port.map(|port| port.to_string()).unwrap_or_default();
+    for (prefix, part) in [
+        (" on port ", &port),
+        (" for the caller ", caller),
+        (" for the upstream ", upstream),
+        (": ", &problem.detail),
+    ] {
+        if !part.is_empty() {
+            text = format!("{text}{prefix}{}", reported_line(part));
+        }
     }
     if similar > 0 {
         text = format!("{text}; similar problems of {service}: {similar}");
@@ -64,7 +61,6 @@ mod tests {
     #[test]
     fn instances_share_a_finding_and_the_list_is_limited() {
         let problems = Vec::from_iter((0..16).map(|number| ProxyProblem {
-            code: Code::Disconnected,
             service: format!("s{}", number / 2),
             ..ProxyProblem::default()
         }));

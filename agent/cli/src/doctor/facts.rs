@@ -21,7 +21,7 @@ use super::{
     wildcards::NamespaceWildcards,
 };
 use crate::{
-    diagnosis::{Fetched, envoy::ProblemList, probe::PortState, traffic::Evidence},
+    diagnosis::{Fetched, Finding, envoy::ProblemList, probe::PortState, traffic::Evidence},
     resolve::DnsResult,
 };
 
@@ -58,6 +58,8 @@ pub(super) struct DoctorFacts {
     pub(super) degraded: Evidence<ProblemList>,
     pub(super) rebuild: Evidence<RebuildStatus>,
     pub(super) federation: Federation,
+    /// Lists the gateways and services that the checks omit.
+    pub(super) elsewhere: Option<Finding>,
     /// Port probe results by address.
     pub(super) ports: BTreeMap<String, PortState>,
     pub(super) dns: Option<DnsProbe>,
@@ -142,6 +144,10 @@ pub(super) struct Diagnosis {
     pub(super) disk: Option<DiskSpace>,
     /// Certificate expiry in Unix seconds, by file name.
     pub(super) certificates: BTreeMap<String, i64>,
+    /// The files that need no renewal yet, however short their lifetime is.
+    pub(super) fresh_certificates: Vec<String>,
+    /// The expiry of the certificate from the mesh CA, if its renewal is overdue.
+    pub(super) overdue_certificate: Option<i64>,
     /// The error that prevents this server from signing mesh certificates.
     pub(super) authority: Option<String>,
     /// Whether `authority` is about a missing or expired intermediate CA.

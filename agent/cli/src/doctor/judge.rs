@@ -10,13 +10,13 @@ use lictor_api::{
 };
 
 use super::{
-    authority, degraded, entries, envoy,
+    authority, certificates, degraded, entries, envoy,
     facts::{AgentSelf, DnsProbe, DoctorFacts, gossip_address},
     gateways, rebuild, traffic,
 };
 use crate::{
     diagnosis::{
-        FetchError, Finding, Verdict, expiry_finding, format_duration,
+        FetchError, Finding, Verdict, format_duration,
         gateway::GATEWAY,
         one_line,
         probe::PortState,
@@ -146,17 +146,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         findings.extend(duplicate_datacenter_finding(own));
         findings.extend(rejected_registration_finding(own));
         findings.extend(disk_space_finding(own));
-        findings.extend(own.diagnosis.certificates.iter().map(|(file, at)| {
-            let mend =
-                "renew the file, for example with lictor tls cert create, then run lictor reload";
-            expiry_finding(
-                "certificate",
-                &format!("the certificate in {file}"),
-                *at,
-                facts.now,
-                mend,
-            )
-        }));
+        findings.extend(certificates::findings(&own.diagnosis, facts.now));
         findings.extend(own.diagnosis.open_doors.iter().map(|door| {
             Finding::new(Verdict::Warning, "open door", door.open.as_str(), door.close.as_str())
         }));
@@ -168,6 +158,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     findings.extend(entries::findings(&facts.unapplied, &facts.gateways, has_leader));
     // The summary quotes the first warning, which should be about this datacenter.
     findings.extend(other_datacenters);
+    findings.extend(facts.elsewhere.clone());
     findings
 }
 

@@ -28,7 +28,8 @@ use crate::diagnosis::{
 /// A failure of these steps can leave other calls working.
 const PARTIAL_FAILURE_SUBJECTS: [&str; 3] = [TRAFFIC, "route", "failover"];
 /// After a warning of these steps, the summary does not claim that calls succeed.
-const DOUBT_SUBJECTS: [&str; 6] = [TRAFFIC, "last failure", "caller", GATEWAY, "failover", ENVOY];
+const DOUBT_SUBJECTS: [&str; 7] =
+    [TRAFFIC, PROXY, "last failure", "caller", GATEWAY, "failover", ENVOY];
 
 /// Returns a finding for each step from source to destination. Stops early if a failure makes the
 /// later steps meaningless.
@@ -54,6 +55,10 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
         findings.extend(authorization::authorization_findings(facts));
         return findings;
     }
+    if let Some(plaintext) = pods::caller_without_sidecar_finding(facts) {
+        findings.push(plaintext);
+        return findings;
+    }
     // List the problems that proxies reported first, before problems that are only inferred from
     // the configuration.
     findings.extend(envoy::envoy_findings(facts));
@@ -72,10 +77,15 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
         findings.extend(remote::other_upstream_findings(facts));
     }
     findings.extend(path_findings(facts));
+    pods::bypass_denials(facts, &mut findings);
     proxies::doubt_denials(facts, &mut findings);
     findings.extend(traffic::traffic_findings(facts));
     // These steps only repeat the configuration, which must not look like a working path.
-    if ["caller", GATEWAY, ENVOY, PROXY].into_iter().any(|subject| has_failed(&findings, subject)) {
+    let doubts_proxy =
+        findings.iter().any(|it| it.subject == PROXY && it.verdict > Verdict::Warning);
+    if doubts_proxy
+        || ["caller", GATEWAY, ENVOY].into_iter().any(|subject| has_failed(&findings, subject))
+    {
         findings.retain(|it| it.verdict != Verdict::Ok || !matches!(it.subject, "way" | TRAFFIC));
     }
     if has_failed(&findings, TRAFFIC) {

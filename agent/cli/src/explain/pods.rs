@@ -2,10 +2,13 @@
 
 use lictor_api::{
     contract::META_POD_UID,
-    types::{health::CheckServiceNode, kubernetes::PodSettings},
+    types::{health::CheckServiceNode, kubernetes::PodSettings, traffic::is_unidentified_caller},
 };
 
-use super::facts::{CatalogEntries, ExplainFacts};
+use super::{
+    facts::{CatalogEntries, ExplainFacts},
+    routing::all_splits,
+};
 use crate::diagnosis::{Finding, Verdict, mtls::STRICT_MTLS_ADVICE};
 
 /// Returns a warning if some pods of the source service have no transparent proxy. Such pods list
@@ -51,6 +54,45 @@ pub(super) fn open_ports_finding(facts: &ExplainFacts) -> Option<Finding> {
         );
         warning(text, STRICT_MTLS_ADVICE)
     })
+}
+
+/// A transparent pod calls a denied destination without mTLS, which an open port accepts.
+pub(super) fn bypass_denials(facts: &ExplainFacts, findings: &mut [Finding]) {
+    // A caller with L7 permissions keeps its route through the mesh.
+    let splits = facts.explanation().into_iter().flat_map(all_splits);
+    let has_route =
+        splits.filter_map(|it| it.decision.as_ref()).any(|it| it.allowed || !it.detail.is_empty());
+    let is_transparent = pod_proxies(&facts.source).any(proxy_redirects_outbound_traffic);
+    if has_route || !is_transparent || open_ports_finding(facts).is_none() {
+        return;
+    }
+    for denial in
+        findings.iter_mut().filter(|it| it.subject == "intention" && it.verdict == Verdict::Broken)
+    {
+        denial.verdict = Verdict::Warning;
+        denial.text.push_str(", but the calls bypass the mesh and reach an open port without mTLS");
+    }
+}
+
+/// Explains a source that `lictor top` shows as `NAMESPACE/WORKLOAD`.
+pub(super) fn caller_without_sidecar_finding(facts: &ExplainFacts) -> Option<Finding> {
+    let is_source =
+        |name| is_unidentified_caller(name) && facts.is_source(&facts.owners.resolve(name));
+    let row = facts.traffic_rows().iter().find(|row| is_source(&row.source))?;
+    if !facts.source.endpoints.as_ref().is_ok_and(Vec::is_empty) {
+        return None;
+    }
+    let (verdict, effect) = match open_ports_finding(facts) {
+        Some(open) => (Verdict::Warning, open.text),
+        None => (Verdict::Broken, format!("{} requires mTLS", facts.destination.name)),
+    };
+    let mend = "give it a sidecar and an intention; see docs/kubernetes/adopt.md";
+    Some(Finding::new(
+        verdict,
+        "caller",
+        format!("{} has no sidecar, and {effect}", row.source),
+        mend,
+    ))
 }
 
 pub(super) fn pod_proxies(service: &CatalogEntries) -> impl Iterator<Item = &CheckServiceNode> {

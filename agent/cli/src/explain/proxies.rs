@@ -9,15 +9,24 @@ pub(super) fn proxy_findings(facts: &ExplainFacts) -> Vec<Finding> {
     let routes = || facts.gateway().into_iter().flat_map(|gateway| &gateway.routes);
     // Without visible routes, any listener may lead to the destination.
     let is_used = |port| routes().next().is_none() || routes().any(|it| it.listener.port == port);
+    let is_called =
+        |name: &str| name.is_empty() || facts.is_destination(name) || receives_calls(facts, name);
     proxies::findings(problems(facts).filter(|problem| {
-        facts.is_source(&problem.service) && problem.port.is_none_or(is_used)
-            || receives_calls(facts, &problem.service)
+        let ProxyProblem { service, port, upstream, caller, .. } = problem;
+        let is_of_source =
+            facts.is_source(service) && caller.is_empty() && port.is_none_or(is_used);
+        // The upstream of a terminating gateway is its linked service.
+        let is_inbound = (caller.is_empty() || facts.is_source(caller))
+            && (upstream.is_empty() || !facts.is_destination(service));
+        (is_of_source || is_inbound && receives_calls(facts, service)) && is_called(upstream)
     }))
 }
 
 /// The receiving proxy enforces a deny, so the deny is certain only if that proxy has it.
 pub(super) fn doubt_denials(facts: &ExplainFacts, findings: &mut [Finding]) {
-    let mut stale = problems(facts).filter(|it| it.code == ProxyProblemCode::Disconnected);
+    let mut stale = problems(facts).filter(|it| {
+        matches!(it.code, ProxyProblemCode::Disconnected | ProxyProblemCode::ConfigNotApplied)
+    });
     if stale.any(|problem| receives_calls(facts, &problem.service)) {
         for finding in findings.iter_mut().filter(|it| it.subject == "intention") {
             finding.verdict = finding.verdict.min(Verdict::Unknown);

@@ -1,6 +1,9 @@
 //! The step of `lictor explain` that reports missing or outdated entries of the primary.
 
-use lictor_api::types::replication::{DatacenterRole, FOLLOW_COMMAND};
+use lictor_api::{
+    error::MISSING_INTENTIONS,
+    types::replication::{DatacenterRole, FOLLOW_COMMAND},
+};
 
 use super::facts::ExplainFacts;
 use crate::diagnosis::{
@@ -14,7 +17,7 @@ pub(super) fn replication_finding(facts: &ExplainFacts) -> Option<Finding> {
         // The report needs `operator:read`. A waiting datacenter also rejects the intention check.
         let Err(FetchError::Rejected(reason)) = &facts.allowed else { return None };
         let text = format!("intentions cannot be checked: {reason}");
-        let is_waiting = reason.contains("primary datacenter");
+        let is_waiting = reason.contains(MISSING_INTENTIONS);
         return is_waiting.then(|| Finding::new(Verdict::Unknown, REPLICATION, text, mend));
     };
     let (name, primary) = (&report.datacenter, &report.primary_datacenter);

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Response};
 use crate::{
-    feature_level::REBUILD_LEVEL,
+    feature_level::{KNOWN_DATACENTERS_LEVEL, REBUILD_LEVEL, REPLICATION_LEVEL},
     state::{
         Replication, ReplicationMode, State, Topic,
         config_entry::difference::EntryChange,
@@ -36,6 +36,17 @@ pub enum ReplicationCommand {
     Detach,
     /// Start an epoch, in a primary datacenter.
     BeginEpoch { id: u64 },
+    /// Add or remove a known datacenter.
+    SetDatacenter { name: String, is_known: bool },
+}
+
+impl ReplicationCommand {
+    pub(super) fn feature_level(&self) -> u32 {
+        match self {
+            Self::SetDatacenter { .. } => KNOWN_DATACENTERS_LEVEL,
+            _ => REPLICATION_LEVEL,
+        }
+    }
 }
 
 /// Changes that are applied together or not at all.
@@ -68,6 +79,14 @@ pub(super) fn apply(
         ReplicationCommand::BeginEpoch { id } => {
             state.cluster.begin_epoch(id, last_change);
             return Response::Applied(true);
+        }
+        ReplicationCommand::SetDatacenter { name, is_known } => {
+            let known = Arc::make_mut(&mut state.cluster.known_datacenters);
+            return Response::Applied(if is_known {
+                known.insert(name)
+            } else {
+                known.remove(&name)
+            });
         }
         ReplicationCommand::RecordAcls { primary, position, has_tokens } => {
             // Otherwise anyone could bootstrap a management token after a promotion.
@@ -129,7 +148,7 @@ fn is_applicable(state: &State, command: &ReplicationCommand) -> bool {
         ReplicationCommand::RecordAcls { primary, .. } => is_accepted(primary),
         ReplicationCommand::Halt { revision } => *revision == current,
         ReplicationCommand::Detach => follows,
-        ReplicationCommand::BeginEpoch { .. } => true,
+        ReplicationCommand::BeginEpoch { .. } | ReplicationCommand::SetDatacenter { .. } => true,
     }
 }
 

@@ -1,6 +1,6 @@
-//! The cluster ID, feature level and epochs.
+//! The cluster ID, feature level, epochs and known datacenters.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,9 @@ pub struct Cluster {
     /// The recent epochs, oldest first. Only a primary datacenter with secondaries records them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) epochs: Arc<Vec<Epoch>>,
+    /// The other datacenters that have joined, and that no operator has removed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub known_datacenters: Arc<BTreeSet<String>>,
 }
 
 /// The changes to config entries and ACL data under one leader.

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use lictor_api::{
     mesh::{
         CONFIG_UNSUPPORTED, ENVOY_VERSION_PREFIX, MAX_REPORTED_FAILURES, REPORT_PERIOD,
-        v1::{ConnectionFailure, SidecarStatus},
+        v1::{ConnectionFailure, ReportedProblem, SidecarStatus, reported_problem::Code},
     },
     server::{PROTOCOL_VERSION, v1::StoreSidecarReportRequest},
     traffic::v1::{Reporter, TrafficReport},
@@ -24,6 +24,7 @@ use crate::subject::Target;
 const REPORT_DELAY: Duration = Duration::from_millis(500);
 /// While there are problems, the interval between reports and between retries of rejected resources.
 const PROBLEM_PERIOD: Duration = Duration::from_secs(15);
+const MAX_ACKNOWLEDGEMENT_TIME: Duration = Duration::from_secs(10);
 
 pub(super) struct StatusReporter {
     server: Arc<Server>,
@@ -39,6 +40,8 @@ pub(super) struct StatusReporter {
     /// The round that `submission` answers.
     round: Option<u64>,
     sequence_id: u64,
+    /// Set while Envoy owes an acknowledgement, and sends nothing.
+    waiting_since: Option<Instant>,
 }
 
 impl StatusReporter {
@@ -55,6 +58,7 @@ impl StatusReporter {
         Self {
             rounds: server.join_traffic_rounds(),
             round: None,
+            waiting_since: None,
             sequence_id: rand::random(),
             server,
             identity,
@@ -134,8 +138,23 @@ impl StatusReporter {
         }
     }
 
+    pub(super) fn set_waiting(&mut self, is_waiting: bool) {
+        self.waiting_since = is_waiting.then(|| self.waiting_since.unwrap_or_else(Instant::now));
+    }
+
+    fn current_status(&self) -> SidecarStatus {
+        let waited = self.waiting_since.map(|since| since.elapsed());
+        let problem =
+            waited.filter(|it| *it > MAX_ACKNOWLEDGEMENT_TIME).map(|waited| ReportedProblem {
+                code: Code::ConfigNotApplied.into(),
+                detail: format!("Envoy has not acknowledged an update for {} s", waited.as_secs()),
+                ..ReportedProblem::default()
+            });
+        SidecarStatus { problems: Vec::from_iter(problem), ..self.status.clone() }
+    }
+
     fn submit(&self) -> BoxFuture<'static, bool> {
-        let status = Some(self.status.clone());
+        let status = Some(self.current_status());
         let (server, report) =
             (self.server.clone(), StoreSidecarReportRequest { status, ..self.identity.clone() });
         Box::pin(async move { server.submit_sidecar_report(report).await.is_ok() })
@@ -148,7 +167,7 @@ impl StatusReporter {
         }
         let StoreSidecarReportRequest { node, proxy_id, service, .. } = self.identity.clone();
         let reporter = Reporter { node, proxy_id, service, sequence_id: self.sequence_id };
-        let report = TrafficReport { round, status: Some(self.status.clone()), ..<_>::default() };
+        let report = TrafficReport { round, status: Some(self.current_status()), ..<_>::default() };
         let server = self.server.clone();
         Some(Box::pin(async move {
             server.submit_traffic_report(reporter, report).await;

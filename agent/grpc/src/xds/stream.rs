@@ -95,6 +95,7 @@ impl EnvoyStream {
                 return Ok(Some(response));
             }
             self.reporter.set_problems(self.session.problems());
+            self.reporter.set_waiting(self.session.awaits_acknowledgement());
             let translate = |Compiled { config, upstreams, .. }| {
                 self.translator.update(config.as_ref(), upstreams);
                 Some(())
@@ -115,6 +116,7 @@ impl EnvoyStream {
     }
 
     fn receive(&mut self, request: &[u8]) -> Result<(), Status> {
+        self.reporter.set_waiting(false);
         let request = Request::decode(request).map_err(invalid_request)?;
         self.session.receive(request).map_err(|error| Status::resource_exhausted(error.to_string()))
     }

@@ -252,6 +252,10 @@ pub(super) fn status_problems(
             kind: entry.kind().to_owned(),
             name: entry.name().to_owned(),
             condition: condition.clone(),
+            gateways: match entry {
+                ConfigEntry::ApiGateway(_) => vec![entry.name().to_owned()],
+                route => parents(route).iter().map(|parent| parent.name.clone()).collect(),
+            },
         }));
     }
     problems

@@ -100,25 +100,26 @@ fn expiry_problem(
 /// Reports the old roots that stay trusted only because a secondary has not rotated.
 fn held_root_problems(ca: &CertificateAuthority, now: u64) -> Vec<ReplicationProblem> {
     let old_roots = ca.roots.iter().enumerate().filter(|(_, root)| !root.active);
-    let problems =
-        old_roots.filter_map(|(position, root)| {
-            let newer = &ca.roots[position + 1..];
-            let has_rotated = |datacenter: &&str| {
-                let mut holds = newer.iter().filter_map(|root| ca.root_holds.get(&root.id));
-                holds.any(|holds| holds.contains_key(*datacenter))
-            };
-            let behind: Vec<_> = ca.holders(&root.id, now).filter(|it| !has_rotated(it)).collect();
-            let (id, names) = (&root.id, behind.join(", "));
-            (!behind.is_empty()).then(|| ReplicationProblem {
+    let problems = old_roots.filter_map(|(position, root)| {
+        let newer = &ca.roots[position + 1..];
+        let has_rotated = |datacenter: &&str| {
+            let mut holds = newer.iter().filter_map(|root| ca.root_holds.get(&root.id));
+            holds.any(|holds| holds.contains_key(*datacenter))
+        };
+        let behind: Vec<_> = ca.holders(&root.id, now).filter(|it| !has_rotated(it)).collect();
+        let (id, names) = (&root.id, behind.join(", "));
+        (!behind.is_empty()).then(|| ReplicationProblem {
             is_error: false,
             message: format!(
                 "the old root {id} stays trusted, because the rotation has not reached {names}"
             ),
             fix: format!(
-                "run `lictor operator replication status` there; if the datacenter is gone, remove \
-                 the root with `lictor connect ca remove-root -id {id}`"
-            ), ..Default::default() })
-        });
+                "run `lictor operator replication status` there; if the datacenter is gone, \
+                 remove the root with `lictor connect ca remove-root -id {id}`"
+            ),
+            ..Default::default()
+        })
+    });
     problems.collect()
 }
 

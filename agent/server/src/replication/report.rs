@@ -152,7 +152,7 @@ fn lost_datacenter_problem(name: &str) -> ReplicationProblem {
         message: format!("all servers of datacenter {name} have failed or are unreachable"),
         fix: format!(
             "start them or repair the network; if the datacenter is gone, run `lictor force-leave \
-             -wan -prune NODE.{name}` for each of them"
+             -wan -prune NODE.{name}` for each of them, on a server of each remaining datacenter"
         ),
         ..Default::default()
     }

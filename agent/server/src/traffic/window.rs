@@ -149,7 +149,7 @@ impl Window {
         sent: Millis,
         now: Millis,
     ) {
-        if !self.record_sequence(&reporter, report.sequence, now) {
+        if !self.record_sequence(&reporter, &report, now) {
             return;
         }
         let origin = Origin { sidecar: reporter.sequence_id, round: report.round, sent };
@@ -165,12 +165,19 @@ impl Window {
     }
 
     /// Records that a sidecar has reported. Returns whether its report is new.
-    fn record_sequence(&mut self, reporter: &v1::Reporter, sequence: u64, now: Millis) -> bool {
+    fn record_sequence(
+        &mut self,
+        reporter: &v1::Reporter,
+        report: &v1::TrafficReport,
+        now: Millis,
+    ) -> bool {
+        let v1::TrafficReport { sequence, public_port, .. } = *report;
         let is_full = self.reporters.len() >= MAX_REPORTERS;
         let proxy = ReportingProxy {
             node: fold(&reporter.node).into_owned(),
             proxy_id: reporter.proxy_id.clone(),
             is_envoy: false,
+            public_port,
             service: reporter.service.clone(),
         };
         let mut current = KnownReporter { proxy, sequence, last_heard: now };

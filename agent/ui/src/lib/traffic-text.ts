@@ -29,9 +29,8 @@ export function volume({ rate: perSecond, openConnections }: Pick<Totals, 'rate'
   return openConnections ? `${count(openConnections)} open` : 'idle';
 }
 
-/** Returns an empty string if no call has failed. A label has room only for the more common of errors and hanging calls. */
-export function errorLabel({ status, requests, errors, denied, hanging }: Totals) {
-  if (hanging > errors - denied) return `${count(hanging)} hanging`;
+/** Returns an empty string if no call has failed. */
+export function errorLabel({ status, requests, errors, denied }: Totals) {
   if (status === 'recovered') return 'recovered';
   if (status === 'denied') return `${percent(denied, requests)} denied`;
   return errors ? `${percent(errors, requests)} ${errors === denied ? 'denied' : 'errors'}` : '';
@@ -44,18 +43,15 @@ export const routeName = (route: string) => (route === 'default' ? 'the default 
 
 /** Returns a sentence such as `5% of 700 requests to subset v2 of api over route 1 failed in the last minute (http_500)`. */
 export function describeFailure(row: TrafficRow) {
-  const { Destination, Upstream, Subset, Route, Gateway, Protocol, Status, Recent, HangingRequests: hanging } = row;
-  const noun = Protocol === 'http' ? 'request' : 'connection';
-  const calls = plural(Recent.Requests, noun);
+  const { Destination, Upstream, Subset, Route, Gateway, Protocol, Status, Recent } = row;
+  const calls = plural(Recent.Requests, Protocol === 'http' ? 'request' : 'connection');
   const target = (Subset ? `subset ${Subset} of ` : '') + describeReference(destinationOf(row)) + (Gateway ? ` via ${Gateway}` : '');
   const router = Upstream && Upstream !== Destination ? ` of ${Upstream}` : '';
   const route = Route ? ` over ${routeName(Route)}${router}` : '';
-  const hangs = `${hanging === 1 ? 'is' : 'are'} hanging without a response`;
-  if (hanging && !Recent.Errors) return `${plural(hanging, noun)} to ${target}${route} ${hangs}`;
   const result = Status === 'denied' ? `${Recent.Requests === 1 ? 'was' : 'were'} denied` : 'failed';
   const reason = Recent.Failures[0]?.Reason ?? 'denied';
   const details = reason === 'denied' && Status === 'denied' ? '' : ` (${reason})`;
-  return `${percent(Recent.Errors, Recent.Requests)} of ${calls} to ${target}${route} ${result} in the last minute${details}${hanging ? `, and ${count(hanging)} ${hangs}` : ''}`;
+  return `${percent(Recent.Errors, Recent.Requests)} of ${calls} to ${target}${route} ${result} in the last minute${details}`;
 }
 
 export function describeEmptyTarget(target: EmptyTarget) {

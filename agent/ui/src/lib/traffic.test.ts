@@ -28,13 +28,6 @@ test('an edge adds up the last minute of its rows and takes the most severe stat
   expect(label(row('idle', 0))).toBe('idle');
 });
 
-test('hanging calls are named instead of 0% errors', () => {
-  const hanging = row('failing', 60, 0, { HangingRequests: 74 });
-  expect(describeTotals(sumRows([hanging, row('ok', 60)]))).toBe('failing, 2/s, 74 hanging');
-  expect(describeFailure(hanging)).toBe('74 requests to api over the default route are hanging without a response');
-  expect(describeFailure(row('failing', 10, 5, { HangingRequests: 1 }))).toMatch(/^50% .* and 1 is hanging without a response$/);
-});
-
 test('a service counts its local inbound calls, and a gateway the calls that it forwards', () => {
   const find = servedRowFinder([row('ok', 1), row('ok', 2, 0, { Source: 'edge' }), row('ok', 4, 0, { DestinationDatacenter: 'dc2', Gateway: 'border' })]);
   expect([find('API'), find('web'), find('edge', 'api-gateway'), find('border', 'mesh-gateway')].map((rows) => sumRows(rows).requests)).toEqual([3, 0, 2, 4]);

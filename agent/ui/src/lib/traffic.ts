@@ -49,8 +49,6 @@ export type TrafficRow = TrafficCounts & {
   Status: TrafficStatus;
   Recent: TrafficCounts;
   OpenConnections: number;
-  /** Requests or connections that have been open for a long time without a response. */
-  HangingRequests?: number;
   History?: TrafficPoint[];
 };
 
@@ -74,7 +72,7 @@ export type EmptyTarget = {
 };
 
 /** The sum of several rows in the last minute, with the most severe status among them. */
-export type Totals = { status: TrafficStatus; requests: number; errors: number; denied: number; rate: number; openConnections: number; hanging: number };
+export type Totals = { status: TrafficStatus; requests: number; errors: number; denied: number; rate: number; openConnections: number };
 
 /** `share` is the subset's part of the service's requests, from 0 to 1. The total includes calls without a subset. */
 export type SubsetTotals = Totals & { name: string; share: number };
@@ -108,13 +106,12 @@ export const hasUnidentifiedSource = ({ Source }: TrafficRow): boolean => Source
 export const bySeverity = (a: TrafficRow, b: TrafficRow) => severity(b.Status) - severity(a.Status);
 
 export function sumRows(rows: TrafficRow[]): Totals {
-  const totals: Totals = { status: 'idle', requests: 0, errors: 0, denied: 0, rate: 0, openConnections: 0, hanging: 0 };
-  for (const { Status, Recent, OpenConnections, HangingRequests = 0 } of rows) {
+  const totals: Totals = { status: 'idle', requests: 0, errors: 0, denied: 0, rate: 0, openConnections: 0 };
+  for (const { Status, Recent, OpenConnections } of rows) {
     if (severity(Status) > severity(totals.status)) totals.status = Status;
     totals.requests += Recent.Requests;
     totals.errors += Recent.Errors;
     totals.denied += Recent.Denied;
-    totals.hanging += HangingRequests;
     totals.rate += Recent.Rate;
     totals.openConnections += OpenConnections;
   }

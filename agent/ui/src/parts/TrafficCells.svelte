@@ -1,6 +1,5 @@
 <!-- The rate, errors and latency of one service in the Services list. -->
 <script lang="ts">
-  import { count } from '../lib/format';
   import { highestP99, sumRows, type TrafficRow } from '../lib/traffic';
   import { latency, percent, volume } from '../lib/traffic-text';
 
@@ -11,10 +10,8 @@
 
 <td class={['number wide', { quiet: totals.status === 'idle' }]}>{rows.length ? volume(totals) : 'no data'}</td>
 <td class={['number wide', { bad: totals.status === 'failing', warn: totals.status === 'denied', quiet: totals.status === 'idle' }]}>
-  {#if totals.errors || !totals.hanging}{totals.requests ? percent(totals.errors, totals.requests) : '–'}{/if}
-  {#if totals.hanging}
-    <p class="small">{count(totals.hanging)} hanging</p>
-  {:else if totals.status === 'recovered' || totals.status === 'denied'}
+  {totals.requests ? percent(totals.errors, totals.requests) : '–'}
+  {#if totals.status === 'recovered' || totals.status === 'denied'}
     <p class="small quiet">{totals.status}</p>
   {/if}
 </td>

@@ -59,8 +59,7 @@
           <td class="number">{latency(counts.P50Ms)}</td>
           <td class="number">{latency(counts.P99Ms)}</td>
           <td class="cut failure">
-            {#if row.HangingRequests}<p class="bad">{count(row.HangingRequests)} hanging</p>{/if}
-            {#if failure}<code>{failure.Reason}</code> <span class="quiet small">× {count(failure.Count)}</span>{:else if !row.HangingRequests}–{/if}
+            {#if failure}<code>{failure.Reason}</code> <span class="quiet small">× {count(failure.Count)}</span>{:else}–{/if}
           </td>
         </tr>
       {/each}

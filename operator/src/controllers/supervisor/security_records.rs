@@ -77,7 +77,15 @@ async fn try_restore(context: &Context<HttpServers>) -> Result<(), Error> {
         Err(kube::Error::Api(status)) if status.code == 403 => None,
         other => other.map_err(Box::new)?,
     };
-    let Some(text) = map.and_then(|map| map.data?.remove(KEY)) else { return Ok(()) };
+    let Some(text) = map.and_then(|map| map.data?.remove(KEY)) else {
+        if context.rebuild.has_lost_state() {
+            tracing::warn!(
+                config_map = NAME,
+                "no security records; deleted pods may be trusted again"
+            );
+        }
+        return Ok(());
+    };
     let (saved, servers) = (serde_json::from_str::<SecurityRecords>(&text)?, &context.servers);
     let version = saved.version.as_ref().map(|it| json!(it).to_string());
     let query = version.as_deref().map(|json| ("version", json));

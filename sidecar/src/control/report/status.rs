@@ -24,11 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::client::ReportClient;
 use crate::{
     access_log::failures::{Failure, FailureTexts, Failures, unix_seconds_now},
-    control::{
-        servers,
-        snapshot::Snapshot,
-        state::{Listeners, State},
-    },
+    control::{servers, snapshot::Snapshot, state::State},
     outcome::Side,
     tls::certs::Identity,
 };
@@ -46,7 +42,6 @@ pub(super) struct StatusTracker {
     failures: watch::Receiver<VecDeque<Failure>>,
     failure_store: Arc<Failures>,
     snapshots: watch::Receiver<Arc<Snapshot>>,
-    listeners: watch::Receiver<Listeners>,
     replaced: CancellationToken,
     /// The certificate expiry in the latest status.
     reported_expiry: Option<SystemTime>,
@@ -66,7 +61,6 @@ impl StatusTracker {
             failures: state.failures.subscribe(),
             failure_store: Arc::clone(&state.failures),
             snapshots: state.snapshot.subscribe(),
-            listeners: state.listeners.subscribe(),
             replaced: state.replaced.clone(),
             reported_expiry: None,
             has_new_failure: false,
@@ -103,16 +97,21 @@ impl StatusTracker {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             certificate_expires_at: i64::try_from(expiry.as_secs()).unwrap_or(i64::MAX),
             failures,
-            problems: self.listener_problems(),
+            problems: Vec::new(),
         })
     }
 
-    fn listener_problems(&self) -> Vec<v1::ListenerProblem> {
-        let (listeners, now) = (self.listeners.borrow(), unix_seconds_now().cast_signed());
-        let current = listeners.gateway.problems.iter().filter(|(period, _)| period.contains(&now));
-        let problems =
-            current.map(|(_, it)| v1::ListenerProblem { detail: truncate(&it.detail), ..*it });
-        problems.take(MAX_REPORTED_FAILURES).collect()
+    /// Returns the status with `problems`, even if the sidecar has no certificate.
+    pub(super) fn take_with(
+        &mut self,
+        reporter: &Reporter,
+        mut problems: Vec<v1::ReportedProblem>,
+    ) -> Option<v1::SidecarStatus> {
+        let is_needed = !problems.is_empty() && self.is_enabled(reporter);
+        let status = self.take(reporter).or_else(|| is_needed.then(<_>::default))?;
+        problems.truncate(MAX_REPORTED_FAILURES);
+        problems.iter_mut().for_each(|it| it.detail = truncate(&it.detail));
+        Some(v1::SidecarStatus { problems, ..status })
     }
 
     /// Waits for a certificate renewal, a new connection failure or the end of the report period.

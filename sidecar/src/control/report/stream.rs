@@ -19,13 +19,18 @@ use super::{
     schedule::Schedule,
     status::StatusTracker,
 };
-use crate::control::state::State;
+use crate::{
+    control::{problems, state::State},
+    target::Bind,
+};
 
 /// The part of a proxy's reporting that outlives a stream.
 pub(super) struct ReportSender<'a> {
     state: &'a State,
     pub(super) status: StatusTracker,
     schedule: Schedule,
+    /// Whether the latest report had problems.
+    has_problems: bool,
     /// The sequence number of the latest report.
     sequence: u64,
     /// The unacknowledged report, and the time that its ages refer to.
@@ -45,7 +50,7 @@ struct Triggers {
 impl<'a> ReportSender<'a> {
     pub(super) fn new(state: &'a State) -> Self {
         let (status, schedule) = (StatusTracker::new(state), Schedule::new());
-        Self { state, status, schedule, sequence: 0, in_flight: None }
+        Self { state, status, schedule, has_problems: false, sequence: 0, in_flight: None }
     }
 
     /// Opens a stream, and sends reports until it fails. Each acknowledgment resets `backoff`.
@@ -105,13 +110,18 @@ impl<'a> ReportSender<'a> {
         let series = self.state.traffic.take_series(includes_open, std::time::Instant::now());
         let has_calls = series.iter().any(|it| it.calls > 0);
         self.state.delivery.send_modify(|delivery| delivery.has_calls_in_flight = has_calls);
-        // A reader needs the current problems of listeners, also from a new leader.
-        let is_read = round != 0 && self.state.snapshot.borrow().gateway.is_some();
-        let has_status = is_new_stream || is_status_due || is_read;
-        let status = if has_status { self.status.take(reporter) } else { None };
+        // A reader needs the current problems, also from a new leader.
+        let problems = problems::current(self.state);
+        let had_problems = mem::replace(&mut self.has_problems, !problems.is_empty());
+        let has_status = is_new_stream || is_status_due || had_problems || self.has_problems;
+        let status = if has_status { self.status.take_with(reporter, problems) } else { None };
+        let public_port = match &self.state.listeners.borrow().public {
+            Some(Ok(Bind::Tcp(address))) => address.port().into(),
+            _ => 0,
+        };
         self.sequence += 1;
-        let report =
-            TrafficReport { sequence: self.sequence, round, series, status, lookups: Vec::new() };
+        let (sequence, lookups) = (self.sequence, Vec::new());
+        let report = TrafficReport { sequence, round, series, status, lookups, public_port };
         self.in_flight = Some((report, Instant::now()));
     }
 

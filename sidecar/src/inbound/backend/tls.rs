@@ -26,6 +26,7 @@ use tokio::{
     task::{JoinHandle, spawn_blocking},
     time::timeout,
 };
+use x509_parser::{certificate::Validity, parse_x509_certificate};
 
 use crate::pem_file;
 
@@ -66,6 +67,7 @@ pub(super) struct TlsClient {
     settings: v1::OriginTls,
     /// The SHA-256 of the files.
     fingerprint: Vec<u8>,
+    validity: [Vec<Validity>; 2],
     tcp: Arc<ClientConfig>,
     http1: Arc<ClientConfig>,
     http2: Arc<ClientConfig>,
@@ -83,8 +85,9 @@ impl OriginTls {
         (&self.settings.ca_path, client)
     }
 
-    pub(crate) async fn find_file_problem(&self) -> Option<String> {
-        self.client().await.err()
+    /// Returns the validity of the CA file and of the client's chain, or the problem of a file.
+    pub(crate) async fn check_files(&self) -> Result<[Vec<Validity>; 2], String> {
+        Ok(Option::as_ref(&*self.client().await?).map(|it| it.validity.clone()).unwrap_or_default())
     }
 
     /// Returns the current client. Its address changes only if the files have changed.
@@ -141,7 +144,22 @@ fn load(settings: v1::OriginTls, previous: Option<Arc<Option<TlsClient>>>) -> Lo
         config.alpn_protocols = vec![protocol.as_bytes().to_vec()];
         Arc::new(config)
     });
-    Ok(Arc::new(Some(TlsClient { settings, fingerprint, tcp: Arc::new(tcp), http1, http2 })))
+    // A bundle can have expired CAs that no server needs.
+    let last_ca = read_validity(&ca).max_by_key(|it| it.not_after);
+    let validity = [Vec::from_iter(last_ca), read_validity(&certificate).collect()];
+    Ok(Arc::new(Some(TlsClient {
+        settings,
+        fingerprint,
+        validity,
+        tcp: Arc::new(tcp),
+        http1,
+        http2,
+    })))
+}
+
+fn read_validity(pem: &str) -> impl Iterator<Item = Validity> {
+    let certificates = pem_file::parse_certificates(pem).unwrap_or_default().into_iter();
+    certificates.filter_map(|der| Some(parse_x509_certificate(&der).ok()?.1.validity().clone()))
 }
 
 fn build_config(

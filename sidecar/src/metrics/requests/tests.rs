@@ -94,5 +94,5 @@ fn only_series_of_removed_routes_expire() {
 
 #[test]
 fn route_without_requests_is_small() {
-    assert!(size_of::<RouteMetrics>() <= 80, "{} bytes", size_of::<RouteMetrics>());
+    assert!(size_of::<RouteMetrics>() <= 96, "{} bytes", size_of::<RouteMetrics>());
 }

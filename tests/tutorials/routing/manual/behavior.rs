@@ -119,13 +119,16 @@ fn escaped_slash_is_rejected(shop: &mut Shop) {
     shop.client.wait_for_outcome("GET /v1/a%2Fb", "400 bad_request");
 }
 
-fn token_opens_only_the_listed_paths(shop: &mut Shop) {
-    shop.client.wait_for_outcome("GET /v1/items", "403 jwt_refused");
+pub(super) fn token_header(shop: &Shop) -> String {
     let expiry = Timestamp::now().as_second() + 600;
     let claims =
         json!({ "iss": "https://login.example.com", "aud": "api", "role": "staff", "exp": expiry });
-    let header = format!("authorization: Bearer {}", shop.issuer.sign(&claims));
-    assert_permissions_apply(shop, &[&header]);
+    format!("authorization: Bearer {}", shop.issuer.sign(&claims))
+}
+
+fn token_opens_only_the_listed_paths(shop: &mut Shop) {
+    shop.client.wait_for_outcome("GET /v1/items", "403 jwt_refused");
+    assert_permissions_apply(shop, &[&token_header(shop)]);
 }
 
 fn authorizer_decides(shop: &mut Shop) {

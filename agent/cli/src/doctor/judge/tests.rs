@@ -73,6 +73,7 @@ fn healthy_facts() -> DoctorFacts {
         }),
         rebuild: Ok(None),
         webhook: None,
+        elsewhere: None,
         now: NOW,
     }
 }

@@ -163,8 +163,8 @@ fn reports_missing_or_outdated_replication() {
             facts.replication = Some(from_json(report));
         });
     }
-    assert_fault_is_reported(Verdict::Unknown, "cannot be checked: no copy", |facts| {
-        let reason = "no copy of the primary datacenter's entries".to_owned();
+    assert_fault_is_reported(Verdict::Unknown, "cannot be checked: this datacenter", |facts| {
+        let reason = lictor_api::error::MISSING_INTENTIONS.to_owned();
         facts.allowed = Err(FetchError::Rejected(reason));
     });
 }

@@ -65,6 +65,7 @@ variants! { replication, REPLICATION, ReplicationCommand:
     ReplicationCommand::Halt { .. } => "Replication.Halt",
     ReplicationCommand::Detach => "Replication.Detach",
     ReplicationCommand::BeginEpoch { .. } => "Replication.BeginEpoch",
+    ReplicationCommand::SetDatacenter { .. } => "Replication.SetDatacenter",
 }
 variants! { observed_calls, OBSERVED_CALLS, ObservedCallsCommand:
     ObservedCallsCommand::Record { .. } => "ObservedCalls.Record",

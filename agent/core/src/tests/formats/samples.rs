@@ -102,6 +102,8 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_primary_reset_samples(&mut script);
     let backup = script.state.ca.as_deref().unwrap().clone();
     script.commands.push(Command::Ca(Box::new(CaCommand::Recover(backup))));
+    let joined = ReplicationCommand::SetDatacenter { name: "dc3".to_owned(), is_known: true };
+    script.commands.push(Command::Replication(Box::new(joined)));
     script.commands
 }
 

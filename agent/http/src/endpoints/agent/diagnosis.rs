@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 
 use crate::endpoints::HttpError;
 
+/// The longest time before its expiry at which a certificate counts as overdue.
+const WARNING_SECONDS: i64 = 30 * 86_400;
+
 /// Collects the diagnostics:
 ///
 /// - `OpenDoors`: security warnings about the configuration.
@@ -46,10 +49,19 @@ pub(super) async fn collect_diagnostics(agent: &Agent) -> Result<Value, HttpErro
     let (joining, join_causes): (BTreeMap<_, _>, BTreeMap<_, _>) = joining.unzip();
     let signing_error = agent.authority().and_then(|it| it.signing_error());
     let namesakes = agent.pools.namesakes();
+    let now = jiff::Timestamp::now().as_second();
+    let fresh = agent
+        .tls
+        .file_expiries()
+        .into_iter()
+        .filter(|(_, it)| !it.is_overdue(now, WARNING_SECONDS));
+    let overdue = agent.tls.issued_expiry().filter(|it| it.is_overdue(now, WARNING_SECONDS));
     Ok(json!({
         "OpenDoors": doors,
         "Disk": disk,
         "Certificates": certificates,
+        "FreshCertificates": Vec::from_iter(fresh.map(|(file, _)| file)),
+        "OverdueCertificate": overdue.map(|it| it.end()),
         "Authority": signing_error.as_ref().map(ToString::to_string),
         "LacksIntermediate": matches!(signing_error, Some(CaError::NoIntermediate)),
         "Vault": agent.authority().and_then(|it| it.vault_error()),

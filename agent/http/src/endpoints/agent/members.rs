@@ -50,7 +50,18 @@ pub(crate) async fn join(cx: Context, request: Request) -> Result<Response, Http
 pub(crate) async fn force_leave(cx: Context, request: Request) -> Result<Response, HttpError> {
     cx.authorize(&Access::Operator { write: true })?;
     let name = request.tail();
-    if !requested_gossip_pool(&cx, &request)?.force_leave(name, request.has("prune")).await {
+    let mut is_known =
+        requested_gossip_pool(&cx, &request)?.force_leave(name, request.has("prune")).await;
+    if let Some((_, datacenter)) = name.rsplit_once('.').filter(|_| is_wan(&request)) {
+        // A member can be removed without a leader.
+        match cx.agent.forget_datacenter(datacenter).await {
+            Err(error) if is_known => {
+                tracing::warn!(%error, datacenter, "failed to forget the datacenter")
+            }
+            result => is_known |= result?,
+        }
+    }
+    if !is_known {
         return Err(HttpError::NoMember(name.to_owned()));
     }
     Ok(Response::empty(StatusCode::OK))

@@ -159,7 +159,7 @@ async fn collect_latest_calls(cx: &Context) -> Result<(Arc<State>, Observation),
     }
     let coverage = current_coverage(cx).await?;
     let mut other_datacenters = cx.agent.forwarder.servers().datacenters();
-    other_datacenters.extend(cx.agent.pools.lost_datacenters());
+    other_datacenters.extend(cx.agent.lost_datacenters());
     other_datacenters.sort();
     other_datacenters.dedup();
     let (state, own) = (cx.current().await?, cx.agent.forwarder.datacenter());

@@ -289,6 +289,7 @@ fn open_connections_and_reporting_proxies_belong_to_one_round() {
     assert_eq!(state(8), Some((3, TrafficStatus::Ok)));
     assert_eq!(state(9), Some((0, TrafficStatus::Idle)));
     let expected = ReportingProxy {
+        public_port: 0,
         node: "host".to_owned(),
         proxy_id: "web-1".to_owned(),
         is_envoy: false,

@@ -1,0 +1,41 @@
+//! The check of `lictor doctor` for the agent's own certificates.
+
+use super::facts::Diagnosis;
+use crate::diagnosis::{Finding, expiry_finding};
+
+const SUBJECT: &str = "certificate";
+
+pub(super) fn findings(agent: &Diagnosis, now: i64) -> Vec<Finding> {
+    let files = agent.certificates.iter().map(|(file, end)| {
+        let mend =
+            "renew the file, for example with lictor tls cert create, then run lictor reload";
+        let finding =
+            expiry_finding(SUBJECT, &format!("the certificate in {file}"), *end, now, mend);
+        if agent.fresh_certificates.contains(file) {
+            Finding::ok(SUBJECT, finding.text)
+        } else {
+            finding
+        }
+    });
+    let issued = agent.overdue_certificate.map(|end| {
+        let mend = "its renewal fails; the agent's log has the cause";
+        expiry_finding(SUBJECT, "the agent's certificate from the mesh CA", end, now, mend)
+    });
+    files.chain(issued).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::diagnosis::Verdict;
+
+    #[test]
+    fn only_an_overdue_renewal_is_a_warning() {
+        let agent = serde_json::json!({
+            "Certificates": {"fresh": 9, "old": 9}, "FreshCertificates": ["fresh"], "OverdueCertificate": 9,
+        });
+        let found = findings(&serde_json::from_value(agent).unwrap(), 0);
+        let verdicts = Vec::from_iter(found.iter().map(|it| it.verdict));
+        assert_eq!(verdicts, [Verdict::Ok, Verdict::Warning, Verdict::Warning]);
+    }
+}

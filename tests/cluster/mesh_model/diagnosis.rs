@@ -1,0 +1,239 @@
+//! Compares `lictor doctor` and `lictor explain` with the model and with the real calls.
+//!
+//! Each problem of the model needs a finding. Each finding needs a problem, or a real call that has
+//! failed recently.
+
+use std::{
+    collections::BTreeMap,
+    thread,
+    time::{Duration, Instant},
+};
+
+use rand::seq::IteratorRandom as _;
+use serde::Deserialize;
+
+use super::{
+    callers::{Observation, Outcome},
+    deployment::Deployment,
+    exclusions,
+    model::{Fault, Model},
+    registration::Registration,
+    topology::{Caller, Dc, Flow, Part, Service, Style},
+};
+use crate::federation::MANAGEMENT_TOKEN;
+
+/// Verdicts cover the calls of the last minute, in slots of ten seconds.
+const FAILURE_MEMORY: Duration = Duration::from_secs(90);
+/// These subjects describe the machine that runs the test.
+const HOST_SUBJECTS: [&str; 4] = ["disk", "dns", "resolver", "open door"];
+const CALL_SUBJECTS: [&str; 3] = ["traffic", "failover", "gateway"];
+/// Each operation checks this many of the flows that it has changed, and one other flow.
+const EXPLAINED_CHANGES: usize = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Verdict {
+    Ok,
+    Warning,
+    Unknown,
+    Broken,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Finding {
+    subject: String,
+    verdict: Verdict,
+    text: String,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Command {
+    Doctor(Dc),
+    Explain(Flow),
+}
+
+/// The real calls that got no response from an instance.
+#[derive(Default)]
+pub(super) struct Failures {
+    last: BTreeMap<(Caller, Service), Instant>,
+}
+
+impl Failures {
+    pub(super) fn record(&mut self, observed: &Observation) {
+        if !matches!(observed.outcome, Outcome::Response(_) | Outcome::StreamContinued(_)) {
+            self.last.insert((observed.flow.caller, observed.flow.service), observed.ended);
+        }
+    }
+
+    /// Returns the worst verdict that the selected calls justify.
+    fn justify(&self, is_selected: impl Fn(Caller, Service) -> bool) -> Verdict {
+        let selected = self.last.iter().filter(|((from, to), _)| is_selected(*from, *to));
+        match selected.map(|(_, time)| time).max() {
+            Some(time) if time.elapsed() < FAILURE_MEMORY => Verdict::Broken,
+            Some(_) => Verdict::Warning,
+            None => Verdict::Ok,
+        }
+    }
+}
+
+/// Returns the commands that must agree after the change from `before` to `model`.
+pub(super) fn commands(before: &Model, model: &Model) -> Vec<Command> {
+    let (flows, rng) = (Flow::all(), &mut rand::rng());
+    let flows = flows.into_iter().filter(|it| it.is_admin || it.style == Style::NewConnections);
+    let changed =
+        flows.clone().filter(|it| least_verdict(before, *it) != least_verdict(model, *it));
+    let explained = changed.sample(rng, EXPLAINED_CHANGES).into_iter().chain(flows.choose(rng));
+    explained.map(Command::Explain).chain(Dc::ALL.map(Command::Doctor)).collect()
+}
+
+/// Runs the commands, and returns those that disagree, each with the reason.
+pub(super) fn disagreements(
+    commands: &[Command],
+    mesh: &Deployment,
+    model: &Model,
+    failures: &Failures,
+) -> Vec<(Command, String)> {
+    let check = |command: Command| {
+        let findings = command.run(mesh, model);
+        let reason = match command {
+            Command::Doctor(dc) => judge_doctor(model, failures, dc, &findings),
+            Command::Explain(flow) => judge_explain(model, failures, flow, &findings),
+        }?;
+        Some((command, format!("{command:?} {reason}; its findings: {findings:#?}")))
+    };
+    thread::scope(|scope| {
+        let running = Vec::from_iter(commands.iter().map(|it| scope.spawn(|| check(*it))));
+        running.into_iter().filter_map(|thread| thread.join().unwrap()).collect()
+    })
+}
+
+impl Command {
+    /// Returns the findings that report a problem.
+    fn run(self, mesh: &Deployment, model: &Model) -> Vec<Finding> {
+        let (dc, arguments) = match self {
+            Self::Doctor(dc) => (dc, "doctor".to_owned()),
+            Self::Explain(flow) => (flow.caller.dc(), explain_arguments(flow)),
+        };
+        let output = mesh
+            .server(model, dc)
+            .sh(&format!("consul {arguments} -format json -token {MANAGEMENT_TOKEN}"));
+        let report: serde_json::Value =
+            serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+        let mut findings = Vec::<Finding>::deserialize(&report["Findings"]).unwrap();
+        findings.retain(|it| it.verdict != Verdict::Ok && !HOST_SUBJECTS.contains(&&*it.subject));
+        findings
+    }
+}
+
+fn explain_arguments(flow: Flow) -> String {
+    let name = flow.service.name();
+    let namespace = if name.contains('.') { "" } else { "default/" };
+    let mut arguments = format!("explain {} {namespace}{name}", flow.caller.name());
+    if !flow.caller.is_gateway() {
+        arguments += &format!(" -upstream-datacenter {}", flow.dc.name());
+    }
+    if flow.service != Service::Db {
+        arguments += &format!(" -path {}", flow.path());
+    }
+    arguments
+}
+
+/// Returns the mildest verdict that `explain` may give.
+fn least_verdict(model: &Model, flow: Flow) -> Verdict {
+    let expected = model.expect(flow);
+    // A mesh gateway can keep all of a caller's connections away from one instance.
+    let hangs = expected.hung.iter().any(|it| it.dc() == flow.caller.dc());
+    let uses_certificate = (flow.caller, flow.service) == (Caller::ApiGateway, Service::Db);
+    let fails =
+        expected.instances.is_empty() || hangs || uses_certificate && model.is_certificate_expired;
+    if fails && !exclusions::has_diagnosis(model, flow, &expected) {
+        Verdict::Unknown
+    } else {
+        Verdict::Ok
+    }
+}
+
+fn judge_explain(
+    model: &Model,
+    failures: &Failures,
+    flow: Flow,
+    findings: &[Finding],
+) -> Option<String> {
+    let verdict = findings.iter().map(|it| it.verdict).max().unwrap_or(Verdict::Ok);
+    let (least, expected) = (least_verdict(model, flow), model.expect(flow));
+    let works = least == Verdict::Ok
+        && !expected.may_fail
+        && !expected.may_be_denied
+        && model.faults.is_empty();
+    let justified = failures.justify(|from, to| (from, to) == (flow.caller, flow.service));
+    let is_false_alarm = |it: &Finding| {
+        it.verdict > Verdict::Warning && !(it.subject == "traffic" && it.verdict <= justified)
+    };
+    (verdict < least || works && findings.iter().any(is_false_alarm))
+        .then(|| format!("says {verdict:?}, but calls get {expected}"))
+}
+
+fn judge_doctor(
+    model: &Model,
+    failures: &Failures,
+    dc: Dc,
+    findings: &[Finding],
+) -> Option<String> {
+    // Each list of findings has a limit, after which a line counts the others.
+    let names = |it: &Finding, text: &str| it.text.contains(text) || it.text.contains(" more ");
+    for (least, text) in required_findings(model, dc) {
+        if !findings.iter().any(|it| it.verdict >= least && names(it, &text)) {
+            return Some(format!("lacks a finding of at least {least:?} with {text:?}"));
+        }
+    }
+    let has_failover = !model.config.resolvers.is_empty();
+    let for_calls = failures.justify(|_, _| true).max(if has_failover {
+        Verdict::Warning
+    } else {
+        Verdict::Ok
+    });
+    let is_justified = |it: &&Finding| {
+        !model.faults.is_empty()
+            || CALL_SUBJECTS.contains(&&*it.subject) && it.verdict <= for_calls
+            || broken_gateway(model, dc).is_some_and(|gateway| it.text.contains(gateway.name()))
+    };
+    findings.iter().find(|it| !is_justified(it)).map(|it| format!("reports {:?}", it.text))
+}
+
+fn broken_gateway(model: &Model, dc: Dc) -> Option<Caller> {
+    let is_taken = model.taken_port.is_some_and(|it| !model.config.unexposed.contains(&it));
+    let gateways =
+        [(Caller::IngressGateway, is_taken), (Caller::ApiGateway, model.is_certificate_expired)];
+    gateways.into_iter().find(|(it, is_broken)| *is_broken && it.dc() == dc).map(|(it, _)| it)
+}
+
+/// Returns the mildest verdict and a part of the text for each problem that `dc` must report.
+fn required_findings(model: &Model, dc: Dc) -> Vec<(Verdict, String)> {
+    let gateway =
+        broken_gateway(model, dc).map(|it| (Verdict::Broken, format!("{}-proxy", it.name())));
+    let mut required = Vec::from_iter(gateway);
+    for (part, fault) in
+        model.faults.iter().filter(|(it, _)| it.node().is_none_or(|it| it.dc() == dc))
+    {
+        required.push(match (part, fault) {
+            // Only calls reveal these faults.
+            (Part::ProxyWan, _) | (_, Fault::Hung) => continue,
+            (Part::Wan, _) => (Verdict::Warning, dc.other().name().to_owned()),
+            (Part::Agent(_) | Part::Machine(_), _) => (Verdict::Broken, "gossip".to_owned()),
+            (_, Fault::Killed) => (Verdict::Warning, "critical".to_owned()),
+            _ => (Verdict::Unknown, format!("of {} on", Registration::of(*part).service)),
+        });
+    }
+    let is_counted =
+        |it: &Flow| it.caller.dc() == dc && it.caller != Caller::EnvoyShop && model.is_exposed(*it);
+    for flow in Flow::all().into_iter().filter(is_counted) {
+        let expected = model.expect(flow);
+        if expected.may_fail && least_verdict(model, flow) > Verdict::Ok {
+            required.push((Verdict::Unknown, flow.service.name().to_owned()));
+        } else if expected.may_be_denied {
+            required.push((Verdict::Warning, flow.service.name().to_owned()));
+        }
+    }
+    required
+}
