@@ -12,7 +12,10 @@ mod plaintext;
 use std::{
     future::poll_fn,
     net::SocketAddr,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     task::Poll,
     time::{Duration, Instant},
 };
@@ -48,8 +51,8 @@ pub(crate) struct Record {
     /// The gateway at `dst_addr`, if the connection goes through one.
     pub(crate) gateway: Option<Arc<GatewayHop>>,
     pub(crate) bytes: Bytes,
-    /// The part of `bytes` already added to the metrics.
-    counted: Bytes,
+    /// The sent and received bytes that are already in the metrics.
+    counted: [AtomicU64; 2],
     /// Whether the traffic counters have yet to count this connection. False for a connection that
     /// carries HTTP or leaves the mesh.
     pub(crate) is_pending_call: bool,
@@ -72,7 +75,7 @@ impl Record {
             dst_addr: None,
             gateway: None,
             bytes: Bytes::default(),
-            counted: Bytes::default(),
+            counted: <_>::default(),
             is_pending_call: true,
             is_public: false,
             plaintext: None,
@@ -109,20 +112,25 @@ impl Record {
 
     fn observe_bytes(&self) {
         if let Some(connection) = &self.open_connection {
-            connection.observe(self.bytes.get());
+            connection.observe(&self.bytes);
         }
     }
 
     /// Returns `Ready` if some bytes are not in the metrics yet.
     fn poll_new_bytes(&self) -> Poll<()> {
-        if self.bytes.get() == self.counted.get() { Poll::Pending } else { Poll::Ready(()) }
+        self.observe_bytes();
+        if self.bytes.get() == self.counted.each_ref().map(|it| it.load(Relaxed)).into() {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
+        }
     }
 
     /// Adds the new bytes to the metrics.
     fn update_byte_metrics(&self) {
         let (sent, received) = self.bytes.get();
-        let new_sent = sent - self.counted.sent.swap(sent, Relaxed);
-        let new_received = received - self.counted.received.swap(received, Relaxed);
+        let new_sent = sent - self.counted[0].swap(sent, Relaxed);
+        let new_received = received - self.counted[1].swap(received, Relaxed);
         metrics::add_copied_bytes(self.side, &self.service, new_sent, new_received);
     }
 
@@ -251,6 +259,6 @@ mod tests {
         let (last, (outcome, end)) = tokio::join!(biased; spoken, followed);
         assert_eq!(outcome.class, Class::IdleTimeout);
         assert!(last + limit <= end && end <= last + limit + 2 * BYTE_METRICS_INTERVAL);
-        assert_eq!(record.counted.get(), (0, 70));
+        assert_eq!(record.counted.map(AtomicU64::into_inner), [0, 70]);
     }
 }

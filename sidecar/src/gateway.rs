@@ -179,7 +179,8 @@ impl Gateway {
             let closed = error.map(|error| (ALWAYS, Code::ListenerClosed, error.clone()));
             let used = tls.iter().flat_map(|tls| &tls.certificates);
             let of_certificates = used.flat_map(|it| self.certificates.problems(&it.id));
-            problems.extend(closed.into_iter().chain(of_certificates).map(
+            let mismatches = tls.iter().flat_map(|tls| self.certificates.mismatches(tls));
+            problems.extend(closed.into_iter().chain(of_certificates).chain(mismatches).map(
                 |(period, code, detail)| {
                     (
                         period,

@@ -42,6 +42,10 @@ impl record::RequestRecord for TrackedRequest {
         self.telemetry.set_response(status, headers);
     }
 
+    fn receive_body(&mut self) {
+        self.telemetry.receive_body();
+    }
+
     fn set_trailers(&mut self, trailers: &HeaderMap) {
         self.telemetry.set_trailers(trailers);
     }

@@ -58,8 +58,7 @@ pub(crate) enum OpenConnection {
 }
 
 impl OpenConnection {
-    /// Takes the totals of the caller's and the destination's bytes.
-    pub(crate) fn observe(&self, bytes: (u64, u64)) {
+    pub(crate) fn observe(&self, bytes: &lictor_copy::Bytes) {
         if let Self::Followed(first_response) = self {
             first_response.observe(bytes, Instant::now);
         }

@@ -22,6 +22,7 @@
 
 use std::{
     fs,
+    io::Write as _,
     net::{Ipv4Addr, TcpListener, TcpStream},
     path::Path,
     process::Command,
@@ -166,12 +167,9 @@ fn explain_reports_why_connection_fails() {
     }
     expect_output(&at, "explain -datacenter dc9 web good", 2, "knows no server of that datacenter");
     agent.cli_stdout(&["intention", "create", "twin", "good"]);
-    let _twin = start_sidecar(
-        &agent,
-        "twin",
-        ports::free(),
-        &["-upstream".to_owned(), format!("godo:{}", ports::free())],
-    );
+    let port = ports::free();
+    let _twin = start_sidecar(&agent, "twin", ports::free(), &["-listen".to_owned(), local(port)]);
+    register_with_sidecar(&agent, "twin", port, &passing);
     expect_output(
         &at,
         "explain twin good",
@@ -227,6 +225,25 @@ fn explain_and_intention_check_evaluate_http_requests() {
     ] {
         expect_output(&at, command, code, expected);
     }
+}
+
+#[test]
+fn proxy_without_an_id_reports_a_waiting_call() {
+    let (agent, upstream) = (Agent::dev(json!({})), ports::free());
+    let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (public, application) = (ports::free(), hung.local_addr().unwrap());
+    let flags = [format!("-listen={}", local(public)), format!("-service-addr={application}")];
+    let _db = start_sidecar(&agent, "db", ports::free(), &flags);
+    register_with_sidecar(&agent, "db", public, &json!({"Name": "fine", "Status": "passing"}));
+    let _web = start_sidecar(&agent, "web", ports::free(), &[format!("-upstream=db:{upstream}")]);
+    let mut call = TcpStream::connect(local(upstream)).unwrap();
+    call.write_all(b"query").unwrap();
+    expect_output(
+        &local(agent.ports.http),
+        "doctor",
+        0,
+        "a proxy of db waits for a response for the caller web",
+    );
 }
 
 #[test]

@@ -48,6 +48,9 @@ pub const OTHER_REASON: &str = "other";
 /// The reason for a request whose caller gave up before any response.
 pub const ABANDONED_REASON: &str = "abandoned";
 
+/// Like [`ABANDONED_REASON`], after an unusually long wait.
+pub const NO_RESPONSE_REASON: &str = "no_response";
+
 /// Maximum time for which reads share one round of reports.
 pub const MAX_ROUND_REUSE: Duration = Duration::from_secs(2);
 

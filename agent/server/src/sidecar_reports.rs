@@ -161,6 +161,21 @@ fn truncate_status(status: &SidecarStatus) -> SidecarStatus {
     }
 }
 
+pub(crate) fn read_problem(service: &str, reported: &ReportedProblem) -> ProxyProblem {
+    let texts = [&reported.upstream, &reported.caller, &reported.detail];
+    let [upstream, caller, detail] =
+        texts.map(|text| prefix(text, MAX_REPORTED_TEXT_BYTES).to_owned());
+    let (service, port) = (service.to_owned(), Some(reported.port).filter(|port| *port != 0));
+    ProxyProblem {
+        service,
+        port,
+        upstream,
+        caller,
+        detail,
+        ..ProxyProblem::new(reported.code().into())
+    }
+}
+
 fn estimate_report_bytes((node, proxy_id): &ProxyKey, report: &SidecarReport) -> usize {
     let failures = report.status.failures.iter().map(|failure| {
         let texts = [
@@ -242,14 +257,9 @@ impl Server {
             let SidecarReport { service, status, .. } = &stored.report;
             *is_envoy = status.version.starts_with(ENVOY_VERSION_PREFIX);
             problems.extend(status.problems.iter().map(|problem| ProxyProblem {
-                service: service.clone(),
-                port: Some(problem.port).filter(|port| *port != 0),
-                upstream: problem.upstream.clone(),
-                caller: problem.caller.clone(),
                 node: node.clone(),
                 proxy_id: proxy_id.clone(),
-                detail: problem.detail.clone(),
-                ..ProxyProblem::new(problem.code().into())
+                ..read_problem(service, problem)
             }));
         }
         problems

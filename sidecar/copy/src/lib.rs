@@ -44,7 +44,7 @@ use std::{
     cell::RefCell,
     io,
     pin::Pin,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
 
@@ -73,6 +73,8 @@ pub struct Bytes {
     pub sent: AtomicU64,
     /// Bytes copied from the second stream to the first.
     pub received: AtomicU64,
+    /// Whether the first stream has ended before the second.
+    pub has_sent_all: AtomicBool,
 }
 
 impl Bytes {
@@ -342,7 +344,10 @@ fn poll_both_directions<A: CopyStream, B: CopyStream>(
     let received = copy.back.poll(cx, copy.b, copy.a, &copy.bytes.received, copy.group);
     let broken = match (sent?, received?) {
         (Poll::Ready(()), Poll::Ready(())) => return Poll::Ready(Ok(())),
-        (Poll::Ready(()), Poll::Pending) => copy.a.poll_failure_after_half_close(cx),
+        (Poll::Ready(()), Poll::Pending) => {
+            copy.bytes.has_sent_all.store(true, Relaxed);
+            copy.a.poll_failure_after_half_close(cx)
+        }
         (Poll::Pending, Poll::Ready(())) => copy.b.poll_failure_after_half_close(cx),
         (Poll::Pending, Poll::Pending) => Poll::Pending,
     };

@@ -260,6 +260,7 @@ impl<R: RequestRecord> Body for ResponseBody<R> {
             }
         };
         exchange.deadlines.note_response_data();
+        exchange.record.receive_body();
         if let Some(trailers) = frame.as_ref().and_then(Frame::trailers_ref) {
             exchange.record.set_trailers(trailers);
         }

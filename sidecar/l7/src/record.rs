@@ -21,6 +21,9 @@ pub trait ConnectionRecord: Sync {
 pub trait RequestRecord: Send + Unpin + 'static {
     fn set_response(&mut self, status: StatusCode, headers: &HeaderMap);
 
+    /// Records that a part of the response body has arrived.
+    fn receive_body(&mut self);
+
     fn set_trailers(&mut self, trailers: &HeaderMap);
 
     /// Records that this proxy made the response or broke it off.

@@ -113,6 +113,22 @@ impl Certificates {
         problems
     }
 
+    /// Reports the hostnames of a listener that none of their certificates has.
+    pub(super) fn mismatches(&self, tls: &v1::GatewayTls) -> Vec<TimedProblem> {
+        let mut is_covered = BTreeMap::<_, bool>::new();
+        for v1::ListenerCertificate { id, host } in &tls.certificates {
+            if let (Ok(HostPattern::Exact(host)), Some(it)) =
+                (HostPattern::parse(host), self.get(id))
+            {
+                let has_host = it.names.iter().any(|name| name.matches(&host));
+                *is_covered.entry(host).or_default() |= has_host;
+            }
+        }
+        is_covered.retain(|_, is_covered| !*is_covered);
+        let details = is_covered.keys().map(|host| format!("no certificate is valid for {host}"));
+        details.map(|detail| (ALWAYS, Code::CertificateMismatch, detail)).collect()
+    }
+
     /// Omits mesh certificates, which always expire within days.
     pub(super) fn first_expiry(&self) -> Option<i64> {
         let configured = self.by_id.values().filter(|it| !it.is_from_mesh());
@@ -207,4 +223,26 @@ fn dns_names(certificate: &X509Certificate<'_>) -> Vec<HostPattern> {
         names.extend(certificate.subject().iter_common_name().filter_map(|it| it.as_str().ok()));
     }
     names.into_iter().filter_map(|name| HostPattern::parse(name).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn hostname_outside_the_certificate_is_a_problem() {
+        let made = rcgen::generate_simple_self_signed(["*.shop.test".to_owned()]).unwrap();
+        let source = Some(Source::Inline(v1::InlineKeyPair {
+            certificate_pem: made.cert.pem(),
+            private_key_pem: made.signing_key.serialize_pem(),
+        }));
+        let (mut certificates, id) = (Certificates::default(), "shop".to_owned());
+        let wanted = [v1::GatewayCertificate { id: id.clone(), source }];
+        certificates.update(&wanted, None, &Failures::default()).await;
+        for (host, expected) in [("", 0), ("WWW.shop.test", 0), ("*.test", 0), ("shop.test", 1)] {
+            let used = vec![v1::ListenerCertificate { id: id.clone(), host: host.to_owned() }];
+            let tls = v1::GatewayTls { certificates: used, ..<_>::default() };
+            assert_eq!(certificates.mismatches(&tls).len(), expected, "{host}");
+        }
+    }
 }

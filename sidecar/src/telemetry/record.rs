@@ -2,7 +2,9 @@
 
 use std::{mem, net::SocketAddr, sync::Arc, time::Instant};
 
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, request::Parts};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, StatusCode, header::CONTENT_LENGTH, request::Parts,
+};
 use rand::RngExt as _;
 use uuid::fmt::Hyphenated;
 
@@ -71,6 +73,8 @@ pub(crate) struct RequestRecord {
     reported_failure: Option<Class>,
     /// False also for the response that this proxy makes for a client that has gone.
     has_response: bool,
+    /// Headers that announce a length are no response without the body. An idle stream has no length.
+    awaits_body: bool,
     is_waiting: bool,
     is_complete: bool,
     /// The destination of an outbound request, after redirects and failover.
@@ -105,6 +109,7 @@ impl RequestRecord {
             failure: None,
             reported_failure: None,
             has_response: false,
+            awaits_body: false,
             is_waiting: false,
             is_complete: false,
             peer: None,
@@ -139,7 +144,11 @@ impl RequestRecord {
         if mem::take(&mut self.is_waiting)
             && let Some(wait) = self.wait()
         {
-            wait.end(self.has_response);
+            if self.has_response {
+                wait.respond(self.started, Instant::now())
+            } else {
+                wait.abandon(Instant::now())
+            }
         }
     }
 
@@ -180,15 +189,26 @@ impl RequestRecord {
     pub(crate) fn set_response(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.status = Some(status);
         self.grpc_status = parse_grpc_status(headers);
-        self.has_response = status.is_success() && self.grpc_status.is_none()
-            || headers.get(&REASON).is_none_or(|reason| reason != Class::Reset.as_str());
-        self.end_wait();
+        let is_success = status.is_success() && self.grpc_status.is_none();
+        self.awaits_body = is_success && headers.contains_key(CONTENT_LENGTH);
+        if !self.awaits_body {
+            self.has_response = is_success
+                || headers.get(&REASON).is_none_or(|reason| reason != Class::Reset.as_str());
+            self.end_wait();
+        }
         // An inbound response comes from the application, and not from a sidecar.
         if self.source.side == Side::Outbound {
             self.reported_failure = headers.get(&REASON).and_then(|reason| {
                 let is_reason = |class: &Class| class.as_str().as_bytes() == reason.as_bytes();
                 REPORTED_RESULTS.into_iter().find(is_reason)
             });
+        }
+    }
+
+    pub(crate) fn receive_body(&mut self) {
+        if mem::take(&mut self.awaits_body) {
+            self.has_response = true;
+            self.end_wait();
         }
     }
 
@@ -204,6 +224,7 @@ impl RequestRecord {
 
     /// Records that the response has ended normally.
     pub(crate) fn complete(&mut self) {
+        self.receive_body();
         self.is_complete = true;
     }
 
@@ -232,7 +253,8 @@ impl RequestRecord {
             return Some(FailureReason::Mesh(result));
         }
         if !self.has_response && result != Class::Ok {
-            return Some(FailureReason::Abandoned);
+            let reason = self.wait().map(|wait| wait.failure(self.started, Instant::now()));
+            return Some(reason.unwrap_or(FailureReason::Abandoned));
         }
         if let Some(status) = self.status.filter(|status| status.as_u16() >= 500) {
             return Some(FailureReason::HttpStatus(status.as_u16()));
@@ -262,9 +284,6 @@ impl RequestRecord {
         let (failure, latency) = (self.failure_reason(sample.result), Some(sample.duration));
         let call = Call { time, failure, latency, is_unmatched: self.is_unmatched };
         source.traffic.count_call(&labels, self.series_hint(), call);
-        if let (None, Some(wait)) = (failure, self.wait()) {
-            wait.record_success(sample.duration);
-        }
     }
 }
 

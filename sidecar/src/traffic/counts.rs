@@ -7,7 +7,7 @@ use std::{
 
 use lictor_api::traffic::{
     ABANDONED_REASON, EXTERNAL_FAILED_REASON, LATENCY_BOUNDS_MICROS, LATENCY_BUCKETS, MAX_REASONS,
-    OTHER_REASON, v1,
+    NO_RESPONSE_REASON, OTHER_REASON, v1,
 };
 
 use crate::outcome::Class;
@@ -29,6 +29,7 @@ pub(crate) enum FailureReason {
     HttpStatus(u16),
     GrpcStatus(u8),
     Abandoned,
+    NoResponse,
 }
 
 #[derive(Debug, Default)]
@@ -114,6 +115,7 @@ impl fmt::Display for FailureReason {
             Self::HttpStatus(status) => write!(f, "http_{status}"),
             Self::GrpcStatus(status) => write!(f, "grpc_{status}"),
             Self::Abandoned => f.write_str(ABANDONED_REASON),
+            Self::NoResponse => f.write_str(NO_RESPONSE_REASON),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Detects calls that wait for a response. The counters miss them, because a caller without a
-//! timeout never ends its call.
+//! Detects a pair whose calls get no response. The counters can miss that, because a caller without
+//! a timeout never ends its call, and other instances of the service may respond.
 //!
-//! Any response clears the state of its pair, so a long poll beside other calls is no hang. Races
-//! between threads can only lower the number of waiting calls or delay the detection.
+//! Any response clears the state of its pair, so a long poll beside other calls is no hang. The
+//! fields are updated separately, so a race between threads can miscount until the next response.
 
 use std::{
     collections::BTreeMap,
@@ -18,9 +18,13 @@ use lictor_api::{
     traffic::MAX_SERIES_PER_REPORT,
 };
 
-use super::{labels::SeriesKey, lock};
+use super::{FailureReason, labels::SeriesKey, lock};
 
 const MIN_WAIT_SECONDS: u32 = 10;
+/// A caller that leaves sooner has canceled its call, as healthy callers do.
+const MIN_TIMEOUT_SECONDS: u32 = 2;
+/// Abandoned calls count as long as they do in live traffic.
+const MEMORY_SECONDS: u32 = 60;
 const MIN_HANGING_CALLS: u32 = 3;
 /// Fewer calls that wait for longer are taken for idle streams.
 const MAX_SINGLE_WAIT_SECONDS: u32 = 15 * 60;
@@ -35,11 +39,17 @@ pub(crate) struct Wait {
     calls: AtomicU32,
     /// The start of the first of `calls`, in seconds after `created`.
     since: AtomicU32,
-    /// The duration of the slowest successful request, in seconds.
+    /// Those of `calls` that have ended, and the time of the last end.
+    abandoned: AtomicU32,
+    abandoned_at: AtomicU32,
+    /// The duration of the slowest recent response, and its time.
     slowest: AtomicU32,
+    slowest_at: AtomicU32,
     has_responded: AtomicBool,
     /// Whether a TCP caller has kept sending without any response, as a syslog client does.
     is_one_way: AtomicBool,
+    /// Whether the destination ended the last TCP connection at once, without a response.
+    pub(super) was_cut: AtomicBool,
 }
 
 impl Waits {
@@ -63,30 +73,82 @@ impl Waits {
 
 impl Wait {
     fn new(created: Instant) -> Self {
-        let (calls, since, slowest, has_responded, is_one_way) = Default::default();
-        Self { created, calls, since, slowest, has_responded, is_one_way }
+        let (calls, since, abandoned, abandoned_at, slowest, slowest_at, has_responded, is_one_way) =
+            Default::default();
+        Self {
+            created,
+            calls,
+            since,
+            abandoned,
+            abandoned_at,
+            slowest,
+            slowest_at,
+            has_responded,
+            is_one_way,
+            was_cut: AtomicBool::new(false),
+        }
     }
 
+    fn clock(&self, now: Instant) -> u32 {
+        seconds(now.saturating_duration_since(self.created))
+    }
+
+    /// The call must end with [`Self::respond`], [`Self::abandon`] or [`Self::clear`].
     pub(crate) fn begin(&self, now: Instant) {
-        let calls = self.calls.load(Relaxed);
-        if calls == 0 {
-            self.since.store(seconds(now.saturating_duration_since(self.created)), Relaxed);
+        let mut calls = self.calls.load(Relaxed);
+        if calls == 0 || self.is_over(calls, now) {
+            self.since.store(self.clock(now), Relaxed);
+            self.abandoned.store(0, Relaxed);
+            calls = 0;
         }
         self.calls.store(calls.saturating_add(1), Relaxed);
     }
 
-    /// Every call that has begun must end.
-    pub(crate) fn end(&self, has_response: bool) {
-        self.calls.store(0, Relaxed);
-        if has_response {
-            self.has_responded.store(true, Relaxed);
-        }
+    /// Returns whether all `calls` were abandoned long ago.
+    fn is_over(&self, calls: u32, now: Instant) -> bool {
+        self.abandoned.load(Relaxed) >= calls
+            && self.clock(now).saturating_sub(self.abandoned_at.load(Relaxed)) > MEMORY_SECONDS
     }
 
-    /// Raises the limit for a pair with slow responses.
-    pub(crate) fn record_success(&self, duration: Duration) {
-        if seconds(duration) > MIN_WAIT_SECONDS / 2 {
-            self.slowest.fetch_max(seconds(duration), Relaxed);
+    /// A slow response raises the limits of the pair.
+    pub(crate) fn respond(&self, began: Instant, now: Instant) {
+        let waited = seconds(now.saturating_duration_since(began));
+        if waited > 0 && waited >= self.slowest(now) / 2 {
+            self.slowest.store(waited.max(self.slowest(now)), Relaxed);
+            self.slowest_at.store(self.clock(now), Relaxed);
+        }
+        self.clear();
+        self.has_responded.store(true, Relaxed);
+    }
+
+    pub(crate) fn abandon(&self, now: Instant) {
+        self.abandoned_at.store(self.clock(now), Relaxed);
+        self.abandoned.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn clear(&self) {
+        self.calls.store(0, Relaxed);
+    }
+
+    /// The late responses after an outage must not hide all later outages.
+    fn slowest(&self, now: Instant) -> u32 {
+        let age = self.clock(now).saturating_sub(self.slowest_at.load(Relaxed));
+        let slowest = self.slowest.load(Relaxed);
+        if age > slowest.saturating_mul(2).max(MEMORY_SECONDS) { 0 } else { slowest }
+    }
+
+    fn limit(&self, min_seconds: u32, now: Instant) -> u32 {
+        self.slowest(now).saturating_mul(2).clamp(min_seconds, MAX_SINGLE_WAIT_SECONDS)
+    }
+
+    /// Classifies a call that has ended without a response.
+    pub(crate) fn failure(&self, began: Instant, now: Instant) -> FailureReason {
+        let waited = now.saturating_duration_since(began);
+        match (self.limit(MIN_TIMEOUT_SECONDS, now)..MAX_SINGLE_WAIT_SECONDS)
+            .contains(&seconds(waited))
+        {
+            true => FailureReason::NoResponse,
+            false => FailureReason::Abandoned,
         }
     }
 
@@ -95,27 +157,25 @@ impl Wait {
     }
 
     pub(super) fn mark_one_way(&self) {
+        self.clear();
+        self.was_cut.store(false, Relaxed);
         self.is_one_way.store(true, Relaxed);
     }
 
     fn problem(&self, now: Instant) -> Option<ReportedProblem> {
-        let age = seconds(now.saturating_duration_since(self.created));
-        let (calls, waited) =
-            (self.calls.load(Relaxed), age.saturating_sub(self.since.load(Relaxed)));
-        let limit = self
-            .slowest
-            .load(Relaxed)
-            .saturating_mul(2)
-            .clamp(MIN_WAIT_SECONDS, MAX_SINGLE_WAIT_SECONDS);
+        let age = |time: &AtomicU32| self.clock(now).saturating_sub(time.load(Relaxed));
+        let (calls, waited, limit) =
+            (self.calls.load(Relaxed), age(&self.since), self.limit(MIN_WAIT_SECONDS, now));
+        let is_one_way = self.is_one_way.load(Relaxed) && !self.has_responded();
         let code = match calls {
-            _ if waited <= limit || self.is_one_way.load(Relaxed) && !self.has_responded() => {
-                return None;
-            }
+            _ if waited <= limit || is_one_way || self.is_over(calls, now) => return None,
             MIN_HANGING_CALLS.. => Code::CallsHang,
-            1.. if waited <= MAX_SINGLE_WAIT_SECONDS => Code::CallWaits,
+            _ if calls > self.abandoned.load(Relaxed) && waited <= MAX_SINGLE_WAIT_SECONDS => {
+                Code::CallWaits
+            }
             _ => return None,
         };
-        let detail = format!("no response for {waited} s; waiting calls: {calls}");
+        let detail = format!("no response for {waited} s; affected calls: {calls}");
         Some(ReportedProblem { code: code.into(), detail, ..ReportedProblem::default() })
     }
 }
@@ -139,9 +199,17 @@ mod tests {
         assert_eq!(codes(), [None, waits, waits, None]);
         (0..2).for_each(|_| wait.begin(start + 5 * second));
         assert_eq!(codes(), [None, hang, hang, hang]);
-        wait.record_success(30 * second);
-        assert_eq!(codes(), [None, None, hang, hang]);
-        wait.end(true);
+        (0..3).for_each(|_| wait.abandon(start + 8 * second));
+        assert_eq!(codes(), [None, hang, hang, None]);
+        assert_eq!(wait.failure(start, start + 3 * second), FailureReason::NoResponse);
+        wait.respond(start, start + 30 * second);
         assert_eq!(codes(), [None; 4]);
+        wait.begin(start);
+        assert_eq!(codes(), [None, None, waits, None]);
+        assert_eq!(wait.failure(start, start + 3 * second), FailureReason::Abandoned);
+        assert_eq!(
+            wait.failure(start + 90 * second, start + 93 * second),
+            FailureReason::NoResponse
+        );
     }
 }

@@ -100,7 +100,9 @@ pub(super) fn disagreements(
             Command::Doctor(dc) => judge_doctor(model, failures, dc, &findings),
             Command::Explain(flow) => judge_explain(model, failures, flow, &findings),
         }?;
-        Some((command, format!("{command:?} {reason}; its findings: {findings:#?}")))
+        let lines =
+            findings.iter().map(|it| format!("\n    {:?} {}: {}", it.verdict, it.subject, it.text));
+        Some((command, format!("{command:?} {reason}{}", String::from_iter(lines))))
     };
     thread::scope(|scope| {
         let running = Vec::from_iter(commands.iter().map(|it| scope.spawn(|| check(*it))));
@@ -111,13 +113,13 @@ pub(super) fn disagreements(
 impl Command {
     /// Returns the findings that report a problem.
     fn run(self, mesh: &Deployment, model: &Model) -> Vec<Finding> {
-        let (dc, arguments) = match self {
-            Self::Doctor(dc) => (dc, "doctor".to_owned()),
-            Self::Explain(flow) => (flow.caller.dc(), explain_arguments(flow)),
+        let (dc, verb, arguments) = match self {
+            Self::Doctor(dc) => (dc, "doctor", String::new()),
+            Self::Explain(flow) => (flow.caller.dc(), "explain", explain_arguments(flow)),
         };
         let output = mesh
             .server(model, dc)
-            .sh(&format!("consul {arguments} -format json -token {MANAGEMENT_TOKEN}"));
+            .sh(&format!("consul {verb} -format json -token {MANAGEMENT_TOKEN} {arguments}"));
         let report: serde_json::Value =
             serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
         let mut findings = Vec::<Finding>::deserialize(&report["Findings"]).unwrap();
@@ -129,9 +131,9 @@ impl Command {
 fn explain_arguments(flow: Flow) -> String {
     let name = flow.service.name();
     let namespace = if name.contains('.') { "" } else { "default/" };
-    let mut arguments = format!("explain {} {namespace}{name}", flow.caller.name());
+    let mut arguments = format!("{} {namespace}{name}", flow.caller.name());
     if !flow.caller.is_gateway() {
-        arguments += &format!(" -upstream-datacenter {}", flow.dc.name());
+        arguments = format!("-upstream-datacenter {} {arguments}", flow.dc.name());
     }
     if flow.service != Service::Db {
         arguments += &format!(" -path {}", flow.path());
@@ -143,14 +145,18 @@ fn explain_arguments(flow: Flow) -> String {
 fn least_verdict(model: &Model, flow: Flow) -> Verdict {
     let expected = model.expect(flow);
     // A mesh gateway can keep all of a caller's connections away from one instance.
-    let hangs = expected.hung.iter().any(|it| it.dc() == flow.caller.dc());
+    let mut hung = expected.hung.iter().filter(|it| it.dc() == flow.caller.dc());
     let uses_certificate = (flow.caller, flow.service) == (Caller::ApiGateway, Service::Db);
-    let fails =
-        expected.instances.is_empty() || hangs || uses_certificate && model.is_certificate_expired;
-    if fails && !exclusions::has_diagnosis(model, flow, &expected) {
-        Verdict::Unknown
-    } else {
+    if exclusions::has_diagnosis(model, flow, &expected) {
         Verdict::Ok
+    } else if expected.instances.is_empty() || uses_certificate && model.is_certificate_expired {
+        Verdict::Unknown
+    } else if flow.service == Service::Db {
+        // Callers avoid an instance with hanging connections, so few calls fail. Only lictor's
+        // sidecar keeps reporting them.
+        if hung.any(|it| !it.has_envoy()) { Verdict::Warning } else { Verdict::Ok }
+    } else {
+        hung.next().map_or(Verdict::Ok, |_| Verdict::Unknown)
     }
 }
 
@@ -230,7 +236,7 @@ fn required_findings(model: &Model, dc: Dc) -> Vec<(Verdict, String)> {
     for flow in Flow::all().into_iter().filter(is_counted) {
         let expected = model.expect(flow);
         if expected.may_fail && least_verdict(model, flow) > Verdict::Ok {
-            required.push((Verdict::Unknown, flow.service.name().to_owned()));
+            required.push((least_verdict(model, flow), flow.service.name().to_owned()));
         } else if expected.may_be_denied {
             required.push((Verdict::Warning, flow.service.name().to_owned()));
         }

@@ -143,13 +143,16 @@ impl Operation {
                 set(&mut model.config.splitters, it, percent);
             }
             SetAdminRoute(it, to) if is_http(it) => set(&mut model.config.admin_routes, it, to),
+            SetExposed(Service::Db, _) if model.is_certificate_expired => return None,
             SetExposed(it, is_exposed) => include(&mut model.config.unexposed, it, !is_exposed),
             SetLegacyLinked(is_linked) => model.config.is_legacy_linked = is_linked,
             SetMode(mode) => model.config.mode = mode,
             TakePort(it) if model.taken_port.is_none() => model.taken_port = Some(it),
             FreePort => model.taken_port = None,
-            // The certificate must reach the gateway before it expires.
-            SetCertificateExpired(it) if model.faults.is_empty() => {
+            // The certificate must reach the gateway before it expires. Only a route opens its listener.
+            SetCertificateExpired(it)
+                if model.faults.is_empty() && !model.config.unexposed.contains(&Service::Db) =>
+            {
                 model.is_certificate_expired = it
             }
             RotateRoot if model.missed_rotations < MAX_MISSED_ROTATIONS => {

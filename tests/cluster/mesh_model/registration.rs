@@ -61,6 +61,10 @@ impl Registration {
         }
         if let Some(kind) = gateway {
             definition["Kind"] = format!("{kind}-gateway").into();
+            // Without `-address`, such a gateway listens only on the ports of its entry.
+            if matches!(part, Part::Caller(_)) {
+                definition["Checks"] = json!([]);
+            }
             return definition;
         }
         definition["Proxy"] = match *part {

@@ -183,7 +183,7 @@ fn hung_application_is_broken() {
     let _accepted = eventually("the request", || hung.accept().ok());
     drop(request);
     for command in ["doctor", "explain web api"] {
-        mesh.expect_output(command, 1, &["1 of 1 calls", "the caller gave up"]);
+        mesh.expect_output(command, 1, &["1 of 1 calls", "before any response"]);
     }
 }
 

@@ -62,6 +62,9 @@ pub struct GatewaySummary {
     pub kubernetes_gateway: Option<ObjectName>,
     /// Whether the caller lacks `mesh:read`, which the routes of an API gateway need.
     pub are_routes_hidden: bool,
+    /// Whether an ingress or API gateway is known to have no route.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_no_routes: bool,
     /// `None` if the caller may not read all nodes.
     pub healthy_instances: Option<usize>,
     pub backends: Vec<GatewayBackend>,

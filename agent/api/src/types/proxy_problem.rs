@@ -59,6 +59,8 @@ pub enum ProxyProblemCode {
     CallWaits,
     /// Like `Disconnected`, while older servers cannot confirm their Envoys.
     Unconfirmed,
+    /// No certificate of a listener has its hostname.
+    CertificateMismatch,
     /// The new version of a certificate is invalid, so the previous one stays in use.
     CertificateNotReplaced,
     /// The renewal of the certificate or of its chain is overdue.
@@ -104,6 +106,11 @@ impl ProxyProblem {
                 "is not confirmed as connected",
                 "upgrade all servers; unless the proxy is Envoy, also check its token and its agent",
             ),
+            Code::CertificateMismatch => (
+                Warning,
+                "fails clients that verify its name",
+                "add the hostname to the certificate, or correct the listener",
+            ),
             Code::CertificateNotReplaced => {
                 (Warning, "keeps an old certificate", "correct the new certificate and its key")
             }
@@ -126,6 +133,7 @@ impl From<Code> for ProxyProblemCode {
             Code::ConfigNotApplied => Self::ConfigNotApplied,
             Code::CallsHang => Self::CallsHang,
             Code::CallWaits => Self::CallWaits,
+            Code::CertificateMismatch => Self::CertificateMismatch,
             Code::CertificateNotReplaced => Self::CertificateNotReplaced,
             Code::CertificateExpiring => Self::CertificateExpiring,
             Code::IdentityExpiring => Self::IdentityExpiring,

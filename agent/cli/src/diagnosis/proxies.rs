@@ -34,7 +34,7 @@ fn finding(problem: &ProxyProblem, similar: usize) -> Finding {
         ProblemVerdict::Warning => Verdict::Warning,
     };
     let mut text = match node.as_str() {
-        "" => format!("a proxy of {service} on a node that the token cannot read {effect}"),
+        "" => format!("a proxy of {service} {effect}"),
         _ => format!("the proxy {proxy_id} of {service} on {node} {effect}"),
     };
     let port = problem.port.map(|port| port.to_string()).unwrap_or_default();

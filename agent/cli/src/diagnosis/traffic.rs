@@ -6,7 +6,7 @@ use http::StatusCode;
 use lictor_api::{
     client::Client,
     failure::Class,
-    traffic::{ABANDONED_REASON, MAX_ROUND_REUSE},
+    traffic::{ABANDONED_REASON, MAX_ROUND_REUSE, NO_RESPONSE_REASON},
     types::{
         proxy_problem::{ProxyProblem, ProxyProblemCode},
         traffic::{FailureCount, TRAFFIC_PATH, TrafficRow, TrafficSummary},
@@ -178,7 +178,9 @@ fn describe_reason(row: &TrafficRow, reason: &str) -> String {
         }
         Some(Class::JwtRefused) => "a required JWT is missing or invalid",
         Some(Class::ExternalDenied) => "the ext-authz service denied the call or failed",
-        None if reason == ABANDONED_REASON => "the caller gave up before any response",
+        None if matches!(reason, ABANDONED_REASON | NO_RESPONSE_REASON) => {
+            "the call ended before any response"
+        }
         Some(Class::NoEndpoints) => "no healthy instance",
         Some(Class::NoRoute) => "no route of the gateway matches",
         Some(Class::InvalidRoute) => "the gateway cannot serve the route",

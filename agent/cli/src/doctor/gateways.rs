@@ -31,6 +31,7 @@ pub(super) fn findings(
     };
     let gateways = &report.gateways;
     let mut findings = limit(gateways.iter().filter_map(stopped_finding), "gateways do not run");
+    findings.extend(limit(gateways.iter().filter_map(routes_finding), "gateways have no route"));
     findings.extend(limit(report.problems.iter().map(status_finding), "statuses are unhealthy"));
     let paths = report.path_problems.iter();
     let paths = paths.map(|it| Finding::new(Verdict::Warning, GATEWAY, &it.problem, &it.fix));
@@ -86,6 +87,14 @@ fn stopped_finding(gateway: &GatewaySummary) -> Option<Finding> {
             None => format!("if it should run in this datacenter: {}", start_command(*kind, name)),
         };
         Finding::new(Verdict::Warning, GATEWAY, text, mend)
+    })
+}
+
+fn routes_finding(gateway: &GatewaySummary) -> Option<Finding> {
+    (gateway.has_no_routes && gateway.healthy_instances != Some(0)).then(|| {
+        let label = gateway_label(gateway.kind, gateway.kubernetes_gateway.is_some());
+        let text = format!("{label} {} has no route, so it serves no request", gateway.name);
+        Finding::new(Verdict::Warning, GATEWAY, text, "expose a service, or remove the gateway")
     })
 }
 
@@ -156,6 +165,12 @@ mod tests {
         let [stopped, denial] = &found[..] else { panic!("{found:?}") };
         assert!(stopped.mend.ends_with("kubectl -n shop describe gateway edge"), "{stopped:?}");
         assert!(denial.mend.contains("{name: edge, action: allow}"), "{denial:?}");
+    }
+
+    #[test]
+    fn running_gateway_without_routes_is_a_warning() {
+        let found = check(json!({"Gateways": [{"Name": "edge", "HasNoRoutes": true}]}));
+        assert!(found[0].text.contains("edge has no route"), "{found:?}");
     }
 
     #[test]

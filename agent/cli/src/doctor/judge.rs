@@ -367,10 +367,15 @@ fn failed_member_findings(facts: &DoctorFacts) -> Vec<Finding> {
 /// The checks of pod proxies are ignored too. Such a check either repeats the check of the pod's
 /// instance, or is always critical because the pod has only an identity.
 fn critical_services_finding(facts: &DoctorFacts) -> Option<Finding> {
+    let is_switch = |id: &str| id.starts_with("_service_maintenance") || id == "_node_maintenance";
+    let switches = facts.critical_checks.iter().filter(|check| is_switch(&check.check_id));
+    let nodes_with_maintenance = BTreeSet::from_iter(switches.map(|check| &check.node));
     let mut checks = facts.critical_checks.iter().filter(|check| {
         let is_pod_proxy = check.check_type == K8S_CHECK_TYPE
             && check.service_name.ends_with(SIDECAR_PROXY_SUFFIX);
-        let is_maintenance = check.check_id.starts_with("_service_maintenance");
+        // An alias repeats another check, which is listed itself.
+        let is_maintenance = is_switch(&check.check_id)
+            || check.check_type == "alias" && nodes_with_maintenance.contains(&check.node);
         !(check.service_name.is_empty() || is_maintenance || is_pod_proxy)
     });
     let services: BTreeSet<&String> = checks.clone().map(|check| &check.service_name).collect();

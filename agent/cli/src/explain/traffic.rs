@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 
 use lictor_api::{
     failure::Class,
-    traffic::ABANDONED_REASON,
+    traffic::{ABANDONED_REASON, NO_RESPONSE_REASON},
     types::traffic::{
         CountedBy, FailureCount, SilentProxy, TrafficRow, TrafficStatus, TrafficSummary,
     },
@@ -179,9 +179,9 @@ fn shared_failure_verdict(facts: &ExplainFacts, row: &TrafficRow) -> Option<Verd
             | Class::HandshakeFailed
             | Class::RequestTimeout,
         ) => Some(Verdict::Warning),
-        _ => {
-            (reason == ABANDONED_REASON || is_application_error(reason)).then_some(Verdict::Warning)
-        }
+        _ => (matches!(reason, ABANDONED_REASON | NO_RESPONSE_REASON)
+            || is_application_error(reason))
+        .then_some(Verdict::Warning),
     }
 }
 

@@ -143,6 +143,9 @@ impl Reporter<'_> {
             ..GatewaySummary::default()
         };
         let Some(routes) = &*routes else { return Some(summary) };
+        summary.has_no_routes = viewer.is_none_or(|it| it.may_read_all(Resource::Service))
+            && tcp_routes(routes).next().is_none()
+            && virtual_hosts(routes).all(|(_, host)| host.routes.is_empty());
         if let Selection::Gateway(_) = self.selection {
             summary.listeners = routes.listeners.iter().map(describe_listener).collect();
             summary.routes = list_routes(view, routes);

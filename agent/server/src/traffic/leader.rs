@@ -140,12 +140,14 @@ impl LeaderTotals {
         let (rows, period, mut reporting) = self.with_window(term, |window, now| {
             (window.rows(id, now), now - window.start(now), window.proxies_heard_since(began))
         });
+        let mut problems = server.read_statuses(&mut reporting);
+        problems.extend(self.with_window(term, |window, _| window.problems_heard_since(began)));
         let since = Timestamp::from_second(Timestamp::now().as_second() - period / 1000);
         let summary = TrafficSummary {
             since: since.unwrap_or_default().to_string(),
             seconds: period.unsigned_abs() / 1000,
             rows,
-            problems: server.read_statuses(&mut reporting),
+            problems,
             ..TrafficSummary::default()
         };
         let reusable_until = started + MAX_ROUND_REUSE.min(started.elapsed() * ROUND_REUSE_FACTOR);
@@ -179,8 +181,8 @@ fn own_term(server: &Server) -> Result<u64, ConsensusError> {
 
 /// Removes the status of a registered proxy from its report.
 fn take_status(authorized: &mut AuthorizedTrafficReport) -> Option<StoreSidecarReportRequest> {
-    let status = authorized.report.as_mut()?.status.take()?;
     let reporter = authorized.reporter.as_ref().filter(|it| !it.proxy_id.is_empty())?;
+    let status = authorized.report.as_mut()?.status.take()?;
     Some(StoreSidecarReportRequest {
         protocol_version: PROTOCOL_VERSION,
         node: reporter.node.clone(),

@@ -13,9 +13,12 @@ use lictor_api::{
     server::v1::ReportingProxy,
     spiffe::is_service_name,
     traffic::{EXTERNAL_FAILED_REASON, MAX_SERIES_PER_REPORT, v1},
-    types::traffic::{
-        CountedBy, OVERFLOW_NAME, TrafficProtocol, TrafficRow, TrafficStatus,
-        is_unidentified_caller,
+    types::{
+        proxy_problem::ProxyProblem,
+        traffic::{
+            CountedBy, OVERFLOW_NAME, TrafficProtocol, TrafficRow, TrafficStatus,
+            is_unidentified_caller,
+        },
     },
 };
 
@@ -23,6 +26,7 @@ use super::{
     recovery::{mark_gateway_recoveries, mark_plaintext_recoveries},
     series::{Millis, Origin, PERIOD, Series},
 };
+use crate::sidecar_reports::read_problem;
 
 /// Maximum number of series. The caller and the destination of a call have one each.
 const MAX_SERIES: usize = 20_000;
@@ -65,6 +69,8 @@ struct KnownReporter {
     proxy: ReportingProxy,
     sequence: u64,
     last_heard: Millis,
+    /// The most severe problem of a proxy without an ID. The others have a stored status.
+    problem: Option<Box<ProxyProblem>>,
 }
 
 impl Labels {
@@ -180,7 +186,9 @@ impl Window {
             public_port,
             service: reporter.service.clone(),
         };
-        let mut current = KnownReporter { proxy, sequence, last_heard: now };
+        let problem = report.status.as_ref().and_then(|status| status.problems.first());
+        let problem = problem.map(|it| Box::new(read_problem(&reporter.service, it)));
+        let mut current = KnownReporter { proxy, sequence, last_heard: now, problem };
         match self.reporters.entry((reporter.service.clone(), reporter.sequence_id)) {
             Entry::Occupied(mut known) => {
                 current.sequence = sequence.max(known.get().sequence);
@@ -229,6 +237,11 @@ impl Window {
     pub(super) fn proxies_heard_since(&self, time: Millis) -> Vec<ReportingProxy> {
         let heard = self.reporters.values().filter(|reporter| reporter.last_heard >= time);
         heard.map(|it| it.proxy.clone()).collect()
+    }
+
+    pub(super) fn problems_heard_since(&self, time: Millis) -> Vec<ProxyProblem> {
+        let heard = self.reporters.values().filter(|reporter| reporter.last_heard >= time);
+        heard.filter_map(|it| it.problem.as_deref().cloned()).collect()
     }
 
     /// Returns the rows after the round `round`. Each pair of services has the rows of one side.

@@ -39,7 +39,7 @@ export const problemsByService = (problems: ProxyProblem[]) => groupBy(mostSever
 function describe(problem: ProxyProblem) {
   const { ProxyID, Service, Node, Port, Caller, Upstream, Detail } = problem;
   const name = ProxyID === Service ? ProxyID : `${ProxyID} of ${Service}`;
-  const subject = Node ? `the proxy ${name} on ${Node}` : `a proxy of ${Service} on a node that the token cannot read`;
+  const subject = Node ? `the proxy ${name} on ${Node}` : `a proxy of ${Service}`;
   const scope = [Port && `on port ${Port}`, Caller && `for the caller ${Caller}`, Upstream && `for the upstream ${Upstream}`];
   return [subject, effectOf(problem), ...scope].filter(Boolean).join(' ') + (Detail && `: ${Detail}`);
 }

@@ -101,13 +101,13 @@ impl StatusTracker {
         })
     }
 
-    /// Returns the status with `problems`, even if the sidecar has no certificate.
+    /// Returns the status with `problems`, even if the sidecar has no certificate or no registration.
     pub(super) fn take_with(
         &mut self,
         reporter: &Reporter,
         mut problems: Vec<v1::ReportedProblem>,
     ) -> Option<v1::SidecarStatus> {
-        let is_needed = !problems.is_empty() && self.is_enabled(reporter);
+        let is_needed = !problems.is_empty();
         let status = self.take(reporter).or_else(|| is_needed.then(<_>::default))?;
         problems.truncate(MAX_REPORTED_FAILURES);
         problems.iter_mut().for_each(|it| it.detail = truncate(&it.detail));

@@ -64,11 +64,11 @@ impl<'a> ReportSender<'a> {
         let mut lookups = Lookups::new(&self.state.peer_names);
         let mut instructions = Box::pin(client.open_stream(receiver)).await?;
         let mut triggers = Triggers { is_new_stream: true, ..Triggers::default() };
-        let mut deadline = self.send_in_flight(&reports, &client.reporter);
+        let mut deadline = self.send_in_flight(&reports);
         loop {
             if self.in_flight.is_none() && triggers != Triggers::default() {
                 self.build_report(&mem::take(&mut triggers), &client.reporter);
-                deadline = self.send_in_flight(&reports, &client.reporter);
+                deadline = self.send_in_flight(&reports);
             }
             let is_idle = self.in_flight.is_none();
             let waits_for_status = is_idle && self.status.is_enabled(&client.reporter);
@@ -126,15 +126,11 @@ impl<'a> ReportSender<'a> {
     }
 
     /// Sends the unacknowledged report, if any. Returns the deadline for its acknowledgment.
-    fn send_in_flight(
-        &self,
-        reports: &mpsc::Sender<TrafficReport>,
-        reporter: &Reporter,
-    ) -> Instant {
+    fn send_in_flight(&self, reports: &mpsc::Sender<TrafficReport>) -> Instant {
         if let Some((report, built)) = &self.in_flight {
             let mut report = report.clone();
             add_to_ages(&mut report.series, built.elapsed());
-            if !self.status.is_enabled(reporter) {
+            if self.state.replaced.is_cancelled() {
                 report.status = None;
             }
             // This fails only on a broken stream, whose response has the reason.

@@ -142,6 +142,16 @@ fn request_without_a_response_is_abandoned() {
 }
 
 #[test]
+fn announced_body_must_begin() {
+    let mut record =
+        RequestRecord::begin(&request_source(Side::Outbound, "stalled"), &mut request_head());
+    record.set_response(StatusCode::OK, &one_header("content-length", "5"));
+    assert_eq!(record.failure_reason(Class::Reset), Some(FailureReason::Abandoned));
+    record.receive_body();
+    assert_eq!(record.failure_reason(Class::Reset), None);
+}
+
+#[test]
 fn only_known_reasons_of_another_sidecar_become_the_result() {
     for (service, side, reason, result) in [
         ("reported", Side::Outbound, "denied", "denied"),

@@ -118,6 +118,23 @@ async fn requires_read_on_node_and_destination_and_hides_failures_of_other_servi
 }
 
 #[tokio::test]
+async fn acl_rules_never_hide_a_problem_silently() {
+    let agent = start_acl_agent(false).await;
+    register_proxy(&agent, "web").await;
+    let all = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
+    for (resource, name, node) in
+        [("node", "other", Some("host")), ("node", "host", Some("")), ("service", "web", None)]
+    {
+        let rules = format!(r#"{all} {resource} "{name}" {{ policy = "deny" }}"#);
+        let secret = agent.create_token_with_rules(name, &rules).await;
+        let response = agent.as_bearer(&secret, "GET /v1/internal/traffic", "").await;
+        assert_eq!(response.json()["Problems"][0]["Node"].as_str(), node, "without {name}");
+        assert_eq!(response.header(FILTERED_HEADER).is_some(), node.is_none(), "without {name}");
+    }
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn gateway_reports_under_its_own_name() {
     let agent = start_acl_agent(false).await;
     let gateway = json!({"Node": "host", "Address": "10.0.0.1",

@@ -2,7 +2,7 @@
 
 use lictor_api::{
     failure::{Class, FailureCause},
-    traffic::ABANDONED_REASON,
+    traffic::{ABANDONED_REASON, NO_RESPONSE_REASON},
     types::{
         catalog::ServiceKind,
         explain::{ExplainedTarget, GatewayHop},
@@ -246,11 +246,14 @@ fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, cause: Failur
             "check that the application of {target} runs and speaks HTTP/2, which the protocol \
              {protocol} requires; for HTTP/1.1, set Protocol = \"http\" in its service-defaults"
         ),
-        None if reason == ABANDONED_REASON => {
+        None if matches!(reason, ABANDONED_REASON | NO_RESPONSE_REASON) => {
             format!(
                 "check that {target} responds in time, and that no firewall drops its mesh port"
             )
         }
+        Some(Class::Unsupported) => format!(
+            "check the caller's upstream, and that its sidecar's token has service:read on {service}"
+        ),
         Some(Class::DialFailed) => {
             format!("start the application of {target}, or correct its port")
         }

@@ -30,7 +30,9 @@ pub(super) fn describe(
     let TrafficSummary { coverage, problems, .. } = summary;
     problems.retain_mut(|problem| {
         // A report has the lowercase name, but ACL rules apply to the registered name.
-        let Some(node) = state.catalog.node(&problem.node) else { return false };
+        let Some(node) = state.catalog.node(&problem.node) else {
+            return problem.proxy_id.is_empty();
+        };
         problem.node = node.name.to_string();
         let proxy = state.catalog.service(&node.name, &problem.proxy_id);
         proxy.and_then(|it| it.proxy_identity()) == Some(&problem.service)
