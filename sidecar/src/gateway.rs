@@ -167,11 +167,15 @@ impl Gateway {
         GatewayStatus {
             listener_error,
             certificate_error: self.certificates.first_problem(),
-            problems: self.problems(),
+            problems: self.problems(snapshot),
         }
     }
 
-    fn problems(&self) -> Vec<(Range<i64>, v1::ReportedProblem)> {
+    fn problems(&self, snapshot: &Snapshot) -> Vec<(Range<i64>, v1::ReportedProblem)> {
+        let mut routed = HashMap::<_, Vec<_>>::new();
+        for host in snapshot.virtual_hosts.values() {
+            routed.entry(host.port).or_default().extend(&host.hosts);
+        }
         let mut problems = Vec::new();
         for v1::GatewayListener { port, tls, .. } in &self.settings.listeners {
             let bind_error = self.ports.get(port).and_then(|it| it.sockets.first_error());
@@ -179,8 +183,9 @@ impl Gateway {
             let closed = error.map(|error| (ALWAYS, Code::ListenerClosed, error.clone()));
             let used = tls.iter().flat_map(|tls| &tls.certificates);
             let of_certificates = used.flat_map(|it| self.certificates.problems(&it.id));
-            let mismatches = tls.iter().flat_map(|tls| self.certificates.mismatches(tls));
-            problems.extend(closed.into_iter().chain(of_certificates).chain(mismatches).map(
+            let routed = routed.remove(port).unwrap_or_default();
+            let mismatch = tls.as_ref().and_then(|tls| self.certificates.mismatch(tls, &routed));
+            problems.extend(closed.into_iter().chain(of_certificates).chain(mismatch).map(
                 |(period, code, detail)| {
                     (
                         period,

@@ -96,7 +96,7 @@ the last 15 minutes, and Recent has the last minute. Without -once, each line is
         let report = Box::pin(query.read()).await.context(ERROR_CONTEXT)?;
         if is_json {
             print_notes(&report.notes);
-            output::print_json(&report.rows)?;
+            output::print_json(&report.json_rows())?;
         } else {
             output::print_text(&report.render());
         }
@@ -159,7 +159,7 @@ async fn watch(query: &TrafficQuery, is_json: bool) -> anyhow::Result<()> {
                     if last.as_ref().is_none_or(|last| last.notes != report.notes) {
                         print_notes(&report.notes);
                     }
-                    output::print_encoded_json(&serde_json::to_vec(&report.rows)?)?;
+                    output::print_encoded_json(&serde_json::to_vec(&report.json_rows())?)?;
                 } else {
                     output::print_line(report.render());
                 }

@@ -17,7 +17,7 @@ use crate::Agent;
 const DAY_SECONDS: i64 = 24 * 3600;
 /// How often the warning for an expiring or expired certificate is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(DAY_SECONDS.unsigned_abs());
-/// Warnings start this long before expiry, or later for a short-lived certificate.
+/// Warnings start this long before expiry. The alert starts later for a short-lived certificate.
 const MAX_NOTICE_SECONDS: i64 = 14 * DAY_SECONDS;
 
 pub(crate) fn update_gauges(agent: &Agent) {
@@ -37,7 +37,7 @@ fn unix_now() -> i64 {
 pub async fn watch(agent: Arc<Agent>, shutdown: CancellationToken) {
     loop {
         for (file, expiry) in agent.tls.file_expiries() {
-            if expiry.is_overdue(unix_now(), MAX_NOTICE_SECONDS) {
+            if expiry.end() - unix_now() < MAX_NOTICE_SECONDS {
                 let notice = notice(&file, expiry.end(), unix_now());
                 tracing::warn!(target: "agent", "{notice}");
             }

@@ -3,13 +3,13 @@
 //! INVARIANT: a certificate that is replaced by an unreadable, invalid or expired one stays in use. Tools
 //! replace the certificate file and the key file one after the other.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 
 use lictor_api::{
     error::chain,
     mesh::v1::{self, gateway_certificate::Source, reported_problem::Code},
 };
-use lictor_rules::gateway::HostPattern;
+use lictor_rules::gateway::{HostMap, HostPattern};
 use rustls::sign::CertifiedKey;
 use x509_parser::{
     certificate::{Validity, X509Certificate},
@@ -113,20 +113,29 @@ impl Certificates {
         problems
     }
 
-    /// Reports the hostnames of a listener that none of their certificates has.
-    pub(super) fn mismatches(&self, tls: &v1::GatewayTls) -> Vec<TimedProblem> {
-        let mut is_covered = BTreeMap::<_, bool>::new();
-        for v1::ListenerCertificate { id, host } in &tls.certificates {
-            if let (Ok(HostPattern::Exact(host)), Some(it)) =
-                (HostPattern::parse(host), self.get(id))
-            {
-                let has_host = it.names.iter().any(|name| name.matches(&host));
-                *is_covered.entry(host).or_default() |= has_host;
+    /// Reports the first hostname of a listener or its routes that no certificate has. The mesh CA
+    /// issues certificates for the right names.
+    pub(super) fn mismatch(
+        &self,
+        tls: &v1::GatewayTls,
+        routed: &[&HostPattern],
+    ) -> Option<TimedProblem> {
+        let mut names = HostMap::default();
+        for used in &tls.certificates {
+            let loaded = self.by_id.get(&used.id).filter(|it| !it.is_from_mesh())?;
+            for name in &loaded.last_valid.as_ref()?.names {
+                names.insert(name.clone(), ());
             }
         }
-        is_covered.retain(|_, is_covered| !*is_covered);
-        let details = is_covered.keys().map(|host| format!("no certificate is valid for {host}"));
-        details.map(|detail| (ALWAYS, Code::CertificateMismatch, detail)).collect()
+        let own =
+            Vec::from_iter(tls.certificates.iter().flat_map(|it| HostPattern::parse(&it.host)));
+        own.iter().chain(routed.iter().copied()).find_map(|pattern| {
+            let HostPattern::Exact(host) = pattern else { return None };
+            let is_name = !host.contains(':') && host.parse::<Ipv4Addr>().is_err();
+            (is_name && names.find(host).is_none()).then(|| {
+                (ALWAYS, Code::CertificateMismatch, format!("no certificate is valid for {host}"))
+            })
+        })
     }
 
     /// Omits mesh certificates, which always expire within days.
@@ -242,7 +251,9 @@ mod tests {
         for (host, expected) in [("", 0), ("WWW.shop.test", 0), ("*.test", 0), ("shop.test", 1)] {
             let used = vec![v1::ListenerCertificate { id: id.clone(), host: host.to_owned() }];
             let tls = v1::GatewayTls { certificates: used, ..<_>::default() };
-            assert_eq!(certificates.mismatches(&tls).len(), expected, "{host}");
+            assert_eq!(certificates.mismatch(&tls, &[]).iter().len(), expected, "{host}");
+            let routed = HostPattern::parse("other.test").unwrap();
+            assert!(certificates.mismatch(&tls, &[&routed]).is_some());
         }
     }
 }

@@ -9,13 +9,7 @@ pub(super) fn findings(agent: &Diagnosis, now: i64) -> Vec<Finding> {
     let files = agent.certificates.iter().map(|(file, end)| {
         let mend =
             "renew the file, for example with lictor tls cert create, then run lictor reload";
-        let finding =
-            expiry_finding(SUBJECT, &format!("the certificate in {file}"), *end, now, mend);
-        if agent.fresh_certificates.contains(file) {
-            Finding::ok(SUBJECT, finding.text)
-        } else {
-            finding
-        }
+        expiry_finding(SUBJECT, &format!("the certificate in {file}"), *end, now, mend)
     });
     let issued = agent.overdue_certificate.map(|end| {
         let mend = "its renewal fails; the agent's log has the cause";
@@ -30,9 +24,9 @@ mod tests {
     use crate::diagnosis::Verdict;
 
     #[test]
-    fn only_an_overdue_renewal_is_a_warning() {
+    fn expiring_file_and_overdue_renewal_are_warnings() {
         let agent = serde_json::json!({
-            "Certificates": {"fresh": 9, "old": 9}, "FreshCertificates": ["fresh"], "OverdueCertificate": 9,
+            "Certificates": {"fresh": 9_000_000, "old": 9}, "OverdueCertificate": 9,
         });
         let found = findings(&serde_json::from_value(agent).unwrap(), 0);
         let verdicts = Vec::from_iter(found.iter().map(|it| it.verdict));

@@ -144,8 +144,6 @@ pub(super) struct Diagnosis {
     pub(super) disk: Option<DiskSpace>,
     /// Certificate expiry in Unix seconds, by file name.
     pub(super) certificates: BTreeMap<String, i64>,
-    /// The files that need no renewal yet, however short their lifetime is.
-    pub(super) fresh_certificates: Vec<String>,
     /// The expiry of the certificate from the mesh CA, if its renewal is overdue.
     pub(super) overdue_certificate: Option<i64>,
     /// The error that prevents this server from signing mesh certificates.

@@ -6,22 +6,25 @@ use jiff::Timestamp;
 use lictor_api::{
     contract::SIDECAR_PROXY_SUFFIX,
     namespace,
+    types::proxy_problem::ProxyProblem,
     types::traffic::{
         CountedBy, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary, UNKNOWN_CALLER,
         is_unidentified_caller,
     },
 };
 use lictor_config::files::nearest;
+use serde::Serialize;
 
 use super::table::{self, INFERRED_MARK, Period, UNKNOWN_ROUTE};
 use crate::{
-    diagnosis::{format_duration, shell_quote},
+    diagnosis::{format_duration, proxies, shell_quote, traffic::dialed_service},
     output,
     traffic_api::{describe_silent_proxies, list_datacenters},
 };
 
 /// Maximum number of services suggested for an unknown name.
 const MAX_SUGGESTIONS: usize = 5;
+const MAX_PROBLEMS_PER_ROW: usize = 5;
 
 /// The service and the datacenter that the user has selected.
 #[derive(Debug, Clone, Copy, Default)]
@@ -37,6 +40,17 @@ pub(super) struct Report {
     pub(super) period: Period,
     pub(super) rows: Vec<TrafficRow>,
     pub(super) notes: Vec<String>,
+    pub(super) problems: Vec<ProxyProblem>,
+}
+
+/// JSON output has the problems in its rows, because scripts may parse standard error with it.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct JsonRow<'a> {
+    #[serde(flatten)]
+    row: &'a TrafficRow,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    problems: Vec<&'a ProxyProblem>,
 }
 
 impl Report {
@@ -75,7 +89,21 @@ impl Report {
             let has_errors = period.counts(row).errors > 0;
             Reverse((severity, has_errors, row.status != TrafficStatus::Idle))
         });
-        Self { title, period, rows, notes }
+        Self { title, period, rows, notes, problems: summary.problems }
+    }
+
+    /// Returns the lines below the table.
+    pub(super) fn footer(&self) -> Vec<String> {
+        let problems = proxies::findings(&self.problems).into_iter();
+        problems.map(|it| format!("Problem: {}.", it.text)).chain(self.notes.clone()).collect()
+    }
+
+    pub(super) fn json_rows(&self) -> Vec<JsonRow<'_>> {
+        let rows = self.rows.iter().map(|row| {
+            let problems = self.problems.iter().filter(|it| affects(it, row));
+            JsonRow { row, problems: problems.take(MAX_PROBLEMS_PER_ROW).collect() }
+        });
+        rows.collect()
     }
 
     /// Renders all rows at their full width.
@@ -83,16 +111,28 @@ impl Report {
         let mut text = format!("{}\n\n", output::escape_cell(&self.title));
         if !self.rows.is_empty() {
             text += &output::render_table(&table::cells(&self.rows, self.period));
-            if !self.notes.is_empty() {
+            if !self.footer().is_empty() {
                 text.push('\n');
             }
         }
-        for note in &self.notes {
+        for note in &self.footer() {
             text += &output::escape_cell(note);
             text.push('\n');
         }
         text
     }
+}
+
+fn affects(problem: &ProxyProblem, row: &TrafficRow) -> bool {
+    let ProxyProblem { service, caller, upstream, .. } = problem;
+    let fits = |scope: &str, name: &str| scope.is_empty() || scope.eq_ignore_ascii_case(name);
+    let is_at = |name: &str, datacenter: &str| datacenter.is_empty() && fits(service, name);
+    is_at(&row.source, &row.source_datacenter)
+        && caller.is_empty()
+        && fits(upstream, dialed_service(row))
+        || is_at(&row.destination, &row.destination_datacenter)
+            && upstream.is_empty()
+            && fits(caller, &row.source)
 }
 
 /// Describes the gaps in the data.
@@ -123,8 +163,6 @@ fn coverage_notes(summary: &TrafficSummary, is_partial: bool) -> Vec<String> {
         let note = "NAME.NAMESPACE.svc: outside the mesh. Calls use no mTLS and no intentions.";
         notes.push(note.to_owned());
     }
-    let problems = crate::diagnosis::proxies::findings(&summary.problems).into_iter();
-    notes.extend(problems.map(|finding| format!("Problem: {}.", finding.text)));
     notes.extend(describe_silent_proxies(&summary.coverage));
     if is_partial {
         notes.push(
@@ -188,6 +226,18 @@ mod tests {
     fn lines(report: &Report) -> Vec<String> {
         let text = report.render();
         text.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")).collect()
+    }
+
+    #[test]
+    fn json_has_problems_in_the_affected_rows_and_not_in_the_notes() {
+        let summary = serde_json::json!({
+            "Rows": [{"Source": "web", "Destination": "api"}, {"Source": "job", "Destination": "api"}],
+            "Problems": [{"Code": "calls_hang", "Service": "api", "Caller": "web"}],
+        });
+        let summary = serde_json::from_value(summary).unwrap();
+        let report = Report::new(summary, Scope::default(), Period::Total, false);
+        assert_eq!(Vec::from_iter(report.json_rows().iter().map(|it| it.problems.len())), [1, 0]);
+        assert!(report.notes.is_empty() && report.render().contains("Problem: a proxy of api"));
     }
 
     fn canary_report(period: Period) -> Report {

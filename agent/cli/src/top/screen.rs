@@ -52,7 +52,7 @@ fn lay_out(
     // Without a notice, this adds an empty line.
     lines.extend(wrap(notice.unwrap_or_default(), width).into_iter().take(MAX_NOTICE_LINES));
     if let Some(report) = report {
-        let mut notes = Vec::from_iter(report.notes.iter().flat_map(|note| wrap(note, width)));
+        let mut notes = Vec::from_iter(report.footer().iter().flat_map(|note| wrap(note, width)));
         if !report.rows.is_empty() {
             if !notes.is_empty() {
                 notes.insert(0, String::new());
@@ -149,6 +149,7 @@ mod tests {
     fn report(source: &str, count: usize) -> Report {
         let row = TrafficRow { source: source.to_owned(), ..TrafficRow::default() };
         Report {
+            problems: Vec::new(),
             title: "Traffic".to_owned(),
             period: Period::LastMinute,
             rows: vec![row; count],

@@ -176,7 +176,7 @@ async fn agent_self_endpoint_has_fields_that_clients_use() {
         "OpenDoors": [], "Disk": null, "Certificates": {}, "Joining": {}, "Refusal": null,
         "Operator": null, "Authority": null, "Vault": null, "Namesakes": [], "JoinCauses": {},
         "LacksIntermediate": false,
-        "FreshCertificates": [], "OverdueCertificate": null,
+        "OverdueCertificate": null,
     });
     assert_eq!(*diagnosis, expected);
     let members = agent.get("/v1/agent/members").await.json();

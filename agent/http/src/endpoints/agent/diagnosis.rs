@@ -50,17 +50,11 @@ pub(super) async fn collect_diagnostics(agent: &Agent) -> Result<Value, HttpErro
     let signing_error = agent.authority().and_then(|it| it.signing_error());
     let namesakes = agent.pools.namesakes();
     let now = jiff::Timestamp::now().as_second();
-    let fresh = agent
-        .tls
-        .file_expiries()
-        .into_iter()
-        .filter(|(_, it)| !it.is_overdue(now, WARNING_SECONDS));
     let overdue = agent.tls.issued_expiry().filter(|it| it.is_overdue(now, WARNING_SECONDS));
     Ok(json!({
         "OpenDoors": doors,
         "Disk": disk,
         "Certificates": certificates,
-        "FreshCertificates": Vec::from_iter(fresh.map(|(file, _)| file)),
         "OverdueCertificate": overdue.map(|it| it.end()),
         "Authority": signing_error.as_ref().map(ToString::to_string),
         "LacksIntermediate": matches!(signing_error, Some(CaError::NoIntermediate)),
