@@ -13,7 +13,7 @@ test("findings use the servers' words, and a problem without a verdict is unknow
     { verdict: 'broken', text: 'the proxy p of API on n does not listen on port 443: in use (and 1 similar problem)', mend: 'free the port' },
     { verdict: 'unknown', text: 'the proxy p of API on n has the problem new_code', mend: '' },
   ]);
-  expect(proxyFindings([{ ...BARE, Node: '', ProxyID: '', Upstream: 'db' }])[0]!.text).toMatch(/^a proxy of API on a node that .* for the upstream db$/);
+  expect(proxyFindings([{ ...BARE, Node: '', ProxyID: '', Upstream: 'db' }])[0]!.text).toMatch(/^a proxy of API has .* for the upstream db$/);
 });
 
 test('passing checks are healthy only with an empty list of problems', () => {

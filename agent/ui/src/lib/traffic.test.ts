@@ -8,7 +8,7 @@ import { edges } from './mesh';
 import type { Route, Target } from './routes';
 import { graphTraffic, highestP99, limitSubsets, observedPairs, pairKey, servedRowFinder, sumHistory, sumRows, type TrafficRow, type TrafficStatus } from './traffic';
 import type { TrafficState } from './traffic-poll';
-import { describeEmptyTarget, describeFailure, describeTotals, latency, percent } from './traffic-text';
+import { describeEmptyTarget, describeTotals, latency, percent } from './traffic-text';
 import type { Instance, Intention, Summary } from './types';
 
 /** Returns a row from web to api. */
