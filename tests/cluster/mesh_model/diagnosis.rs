@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rand::seq::IteratorRandom as _;
+use rand::{rngs::StdRng, seq::IteratorRandom as _};
 use serde::Deserialize;
 
 use super::{
@@ -78,9 +78,9 @@ impl Failures {
 }
 
 /// Returns the commands that must agree after the change from `before` to `model`.
-pub(super) fn commands(before: &Model, model: &Model) -> Vec<Command> {
-    let (flows, rng) = (Flow::all(), &mut rand::rng());
-    let flows = flows.into_iter().filter(|it| it.is_admin || it.style == Style::NewConnections);
+pub(super) fn commands(before: &Model, model: &Model, rng: &mut StdRng) -> Vec<Command> {
+    let flows =
+        Flow::all().into_iter().filter(|it| it.is_admin || it.style == Style::NewConnections);
     let changed =
         flows.clone().filter(|it| least_verdict(before, *it) != least_verdict(model, *it));
     let explained = changed.sample(rng, EXPLAINED_CHANGES).into_iter().chain(flows.choose(rng));

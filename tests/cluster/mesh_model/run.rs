@@ -12,6 +12,7 @@ use std::{
 };
 
 use harness::wait::pause;
+use rand::{SeedableRng as _, rngs::StdRng};
 
 use super::{
     callers::{self, Observation, Outcome},
@@ -40,6 +41,8 @@ pub(super) struct Run {
     observations: Receiver<Observation>,
     timeline: Timeline,
     failures: Failures,
+    /// Has a fixed seed, so that a replay explains the same flows.
+    flow_sampler: StdRng,
     /// Calls are free to fail while the mesh starts.
     ready_since: Option<Instant>,
     pub(super) mesh: Deployment,
@@ -65,6 +68,7 @@ impl Run {
             observations: callers::start(&mesh),
             timeline,
             failures: Failures::default(),
+            flow_sampler: StdRng::seed_from_u64(0),
             ready_since: None,
             mesh,
         }
@@ -95,8 +99,10 @@ impl Run {
     /// `before` is the state before the last operation. Returns the time until the agreement.
     pub(super) fn wait_for_diagnosis(&mut self, before: &Model) -> Result<Duration, String> {
         let mut step = Step::new(Instant::now(), BTreeSet::new());
-        let (mut commands, mut next_report) =
-            (diagnosis::commands(before, self.model()), REPORT_INTERVAL);
+        let (mut commands, mut next_report) = (
+            diagnosis::commands(before, self.timeline.model(), &mut self.flow_sampler),
+            REPORT_INTERVAL,
+        );
         loop {
             let wrong =
                 diagnosis::disagreements(&commands, &self.mesh, self.model(), &self.failures);
