@@ -34,6 +34,7 @@ mod replaced;
 mod scale;
 mod server_ca;
 mod settings;
+mod startup_check;
 mod tutorials;
 mod upgrade;
 mod workload;

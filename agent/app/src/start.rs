@@ -378,11 +378,11 @@ async fn start_server(
     let replication = Arc::new(Progress::default());
     let (reads, writes) = Default::default();
     Ok(ServerRole {
+        rebuild: Arc::new(RebuildMonitor::new(&server, config.kubernetes.is_some())),
         server,
         authority,
         compile_cache: Arc::new(CompileCache::new(rand::random())),
         remote_services,
-        rebuild: Arc::new(RebuildMonitor::new(config.kubernetes.is_some())),
         initial_tokens,
         replication,
         secondary: None,

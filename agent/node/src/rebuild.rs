@@ -20,7 +20,7 @@ pub enum IncompleteState {
     )]
     Rebuilding(String),
     #[error(
-        "this server has not compared its data with the checkpoint in Kubernetes yet; if this \
+        "Kubernetes has not confirmed the data of this server since its start; if this \
          persists, run lictor doctor"
     )]
     Unchecked,
@@ -53,9 +53,14 @@ impl Agent {
         checked.map_err(|_| IncompleteState::Unchecked)
     }
 
+    /// Does not wait for a rebuild.
+    pub async fn wait_until_checked(&self) -> Result<(), IncompleteState> {
+        self.wait_for_startup_check(StartupCheck::Postponed).await
+    }
+
     /// Waits briefly for a state that a workload outside Kubernetes may follow.
     pub async fn wait_for_complete_state(&self) -> Result<(), IncompleteState> {
-        self.wait_for_startup_check(StartupCheck::Postponed).await?;
+        self.wait_until_checked().await?;
         _ = Box::pin(timeout(MAX_WAIT, self.wait_until_rebuilt())).await;
         self.require_rebuilt(&self.store.snapshot())
     }

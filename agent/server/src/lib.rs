@@ -61,7 +61,7 @@ use lictor_store::Store;
 use lictor_telemetry::metrics;
 use lictor_transport::MAX_COMMAND_BYTES;
 use tokio::{
-    sync::{Mutex as AsyncMutex, Semaphore},
+    sync::{Mutex as AsyncMutex, Semaphore, watch},
     time::{Instant, sleep, sleep_until, timeout},
 };
 
@@ -147,6 +147,7 @@ pub struct Server {
     autopilot: autopilot::LatestAutopilotReport,
     sidecar_reports: Mutex<sidecar_reports::SidecarReportStore>,
     traffic: traffic::Traffic,
+    startup_check: watch::Sender<rebuild::StartupCheck>,
     /// Limits the number of concurrent snapshot downloads.
     snapshot_download_permits: Arc<Semaphore>,
     /// Allows one snapshot restore at a time. The lock is held until the restore ends, even if the
@@ -173,6 +174,7 @@ impl Server {
             autopilot: autopilot::LatestAutopilotReport::empty(),
             sidecar_reports: Mutex::default(),
             traffic: traffic::Traffic::default(),
+            startup_check: watch::Sender::new(rebuild::StartupCheck::Pending),
             snapshot_download_permits: Arc::new(Semaphore::new(
                 snapshots::MAX_CONCURRENT_DOWNLOADS as usize,
             )),

@@ -2,6 +2,7 @@
 
 mod ca_backup;
 mod checkpoint;
+mod startup;
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -40,12 +41,20 @@ pub struct RebuildMonitor {
     ca_risk: ArcSwapOption<RebuildRisk>,
 }
 
+impl Server {
+    pub(crate) fn startup_check(&self) -> StartupCheck {
+        *self.startup_check.borrow()
+    }
+}
+
 impl RebuildMonitor {
     /// With `has_kubernetes`, the caller must start [`Self::run`].
-    pub fn new(has_kubernetes: bool) -> Self {
-        let startup = if has_kubernetes { StartupCheck::Pending } else { StartupCheck::Done };
+    pub fn new(server: &Server, has_kubernetes: bool) -> Self {
+        if !has_kubernetes {
+            server.startup_check.send_replace(StartupCheck::Done);
+        }
         let (complete_index, checkpoint_risk, ca_risk) = Default::default();
-        Self { startup: watch::Sender::new(startup), complete_index, checkpoint_risk, ca_risk }
+        Self { startup: server.startup_check.clone(), complete_index, checkpoint_risk, ca_risk }
     }
 
     pub async fn wait_for(&self, progress: StartupCheck) {

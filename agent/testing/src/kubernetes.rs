@@ -29,7 +29,7 @@ pub fn objects() -> Objects {
 /// Returns an error response. Stored as an object, it makes reads of that object fail.
 pub fn failure(status: StatusCode) -> Value {
     let reason = status.canonical_reason().unwrap().replace(' ', "");
-    json!({"kind": "Status", "status": "Failure", "reason": reason, "code": status.as_u16()})
+    json!({"kind": "Status", "status": "Failure", "reason": reason, "message": reason, "code": status.as_u16()})
 }
 
 /// Configures an agent for Kubernetes, including the required ACL settings.

@@ -111,12 +111,10 @@ and a token. */}}
   "kubernetes" (dict
     "namespace" .Release.Namespace
     "operator_service_account" (printf "%s/%s-operator" .Release.Namespace (include "lictor.fullname" .))
+    "require_checkpoint" true
     "host" $external.k8sAuthMethodHost
     "ca_cert" "%[1]q"
     "service_account_jwt" "%[2]q") }}
-{{- if eq (toString .Values.global.profile) "strict" }}
-{{- $_ := set $config.kubernetes "require_checkpoint" true }}
-{{- end }}
 {{- with include "lictor.caBackupSecret" . }}
 {{- $_ := set $config.kubernetes "ca_backup_secret" . }}
 {{- end }}

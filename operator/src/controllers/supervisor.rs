@@ -41,6 +41,7 @@ pub async fn run(tasks: Tasks, new_context: impl Fn() -> Context<HttpServers>) {
     let checkpoint = watch::Sender::new(saved);
     let save = checkpoint::keep_saved(client, config, checkpoint.subscribe());
     tasks.spawn_until_shutdown("controllers.checkpoint", save);
+    let records = security_records::LastRead::default();
     while !stop.is_cancelled() {
         let (group, context) = (tasks.group(), Arc::new(new_context()));
         context.fence.close("the servers have not responded yet".to_owned());
@@ -49,7 +50,12 @@ pub async fn run(tasks: Tasks, new_context: impl Fn() -> Context<HttpServers>) {
         pods::start(&group, &context);
         config_entries::start(&group, &context);
         catalog_sync::start(&group, &context);
-        let monitor = Monitor { servers: &servers, context: &context, checkpoint: &checkpoint };
+        let monitor = Monitor {
+            servers: &servers,
+            context: &context,
+            checkpoint: &checkpoint,
+            records: &records,
+        };
         stop.run_until_cancelled(Box::pin(monitor.run())).await;
         group.end().await;
     }
@@ -60,6 +66,7 @@ struct Monitor<'a> {
     servers: &'a HttpServers,
     context: &'a Context<HttpServers>,
     checkpoint: &'a watch::Sender<Checkpoint>,
+    records: &'a security_records::LastRead,
 }
 
 impl Monitor<'_> {
@@ -77,7 +84,8 @@ impl Monitor<'_> {
         let finish = async {
             let started = Instant::now();
             if !self.context.rebuild.is_done() {
-                security_records::restore(self.context).await;
+                let saved = self.checkpoint.borrow().state.clone();
+                security_records::restore(self.context, &saved, self.records).await;
                 tracing::info!(duration = ?started.elapsed(), "the servers' state is complete");
                 // A damaged checkpoint may have caused the rebuild.
                 self.checkpoint.send_modify(|_| {});
@@ -87,7 +95,7 @@ impl Monitor<'_> {
                     mem::replace(&mut it.state.records_error, error) != it.state.records_error
                 });
             };
-            security_records::keep_saved(self.context, report).await;
+            security_records::keep_saved(self.context, self.records, report).await;
         };
         tokio::select! {
             () = self.follow(position) => {}

@@ -14,6 +14,7 @@ use crate::{
 
 const BATCH: &str = "deployment/batch";
 const OPERATOR: &str = "deployment/lictor-operator";
+const RECORDS: &str = "configmap/lictor-security-records";
 const SNAPSHOT: &str = "/data/older.snap";
 
 /// The operator is down during the restore, so the servers must hold the pods on their own.
@@ -37,9 +38,18 @@ pub(crate) fn older_snapshot(cluster: &Cluster) {
     stop_operator(cluster);
     lictor(cluster, &["snapshot", "restore", SNAPSHOT]);
     wait_for_text("its operator has not rebuilt", || Ok(doctor(cluster)));
-    denied.wait_for_more_calls();
+    let patch_records = |patch| cluster.kubectl(&["-n", SYSTEM, "patch", RECORDS, "-p", patch]);
+    patch_records(r#"{"data":null}"#);
     cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR, "--replicas=1"]);
+    wait_for_text("the rebuild waits for the records", || Ok(doctor(cluster)));
+    denied.wait_for_more_calls();
+    patch_records(r#"{"data":{"accept-loss":"true"}}"#);
     wait_for_rebuild(cluster, &names);
+    assert!(
+        !cluster
+            .kubectl(&["-n", SYSTEM, "get", RECORDS, "-o", "jsonpath={.data}"])
+            .contains("accept-loss")
+    );
     // Now the controllers have caches of the replaced state.
     lictor(cluster, &["snapshot", "restore", SNAPSHOT]);
     wait_for_rebuild(cluster, &names);
@@ -104,14 +114,7 @@ fn write_remote_intention(cluster: &Cluster) {
 fn saved_records(cluster: &Cluster, remote_entries: usize) -> SecurityRecords {
     eventually("the security records are saved", 20, || {
         let data = "jsonpath={.data.records\\.json}";
-        let text = cluster.try_kubectl(&[
-            "-n",
-            SYSTEM,
-            "get",
-            "configmap/lictor-security-records",
-            "-o",
-            data,
-        ])?;
+        let text = cluster.try_kubectl(&["-n", SYSTEM, "get", RECORDS, "-o", data])?;
         let records = serde_json::from_str::<SecurityRecords>(&text).ok();
         records.filter(|it| it.remote_entries.len() == remote_entries).ok_or(text)
     })

@@ -83,6 +83,10 @@ pub enum RebuildRisk {
     AwaitedCheckpoint {
         error: String,
     },
+    /// Has the same effect. The checkpoint is empty, and the server knows no operator.
+    AwaitedFirstSync,
+    /// `kubernetes.require_checkpoint` is off.
+    OptionalCheckpoint,
     OutdatedCheckpoint,
     UnsavedRecords {
         error: String,

@@ -72,13 +72,22 @@ fn risk_finding(risk: &RebuildRisk) -> Finding {
                 one_line(error)
             );
             let fix = "restore its access to the Kubernetes API server; if its data is current, you \
-                       can instead restart it without kubernetes.require_checkpoint";
+                       can instead restart it with kubernetes.require_checkpoint = false";
             return Finding::new(Verdict::Broken, SUBJECT, text, fix);
         }
+        RebuildRisk::AwaitedFirstSync => {
+            let text = "all proxies wait for the first sync by the Kubernetes operator";
+            let fix = format!("{CHECK_OPERATOR}; after an uninstall, restart them without kubernetes.json");
+            return Finding::new(Verdict::Broken, SUBJECT, text, &fix);
+        }
+        RebuildRisk::OptionalCheckpoint => (
+            "after a loss of the servers' data, proxies on VMs could lose the denies from Kubernetes".to_owned(),
+            "set kubernetes.require_checkpoint = true, and restart the servers one at a time",
+        ),
         RebuildRisk::UnsavedRecords { error } => (
             format!(
                 "the operator cannot save the ConfigMap {SECURITY_RECORDS_CONFIG_MAP}, so a rebuild \
-                 could accept the certificates of deleted pods: {}",
+                 could lack the revocations of deleted pods: {}",
                 one_line(error)
             ),
             "helm upgrade restores the ConfigMap; if it is too large, see docs/kubernetes/rebuild.md#limits",
@@ -132,6 +141,7 @@ mod tests {
         for (risk, expected) in [
             ("unreadable-checkpoint", "lost data: forbidden"),
             ("outdated-checkpoint", "service names"),
+            ("optional-checkpoint", "from Kubernetes"),
             ("unsaved-records", "deleted pods: forbidden"),
             ("failed-ca-backup", "forbidden"),
             ("newer", "unknown risk"),

@@ -174,7 +174,9 @@ pub(super) fn kubernetes(
         audience: source.audience.clone().unwrap_or_else(|| TOKEN_AUDIENCE.to_owned()),
         namespace: required("namespace", &source.namespace)?,
         identifies_callers: source.identify_callers.unwrap_or(false),
-        requires_checkpoint: source.require_checkpoint.unwrap_or(false),
+        requires_checkpoint: source
+            .require_checkpoint
+            .unwrap_or(source.host.as_ref().is_none_or(String::is_empty)),
         ca_backup_secret: kubernetes_name("ca_backup_secret", &source.ca_backup_secret, 253, "-.")?,
         roots_config_map: source
             .roots_config_map

@@ -215,10 +215,11 @@ section! {
         ca_backup_secret: Option<String> {
             default: "none", bounds: "a Secret's name", reload: Restart, example: r#""lictor-ca-backup""#
         },
-        /// Makes a starting server withhold configuration from all proxies until it has read the
-        /// operator's checkpoint. Otherwise, proxies on VMs do not wait for the Kubernetes API server.
+        /// Makes a starting server withhold configuration from all proxies until the operator, its
+        /// checkpoint or another server confirms the data. Otherwise, proxies on VMs can follow lost or
+        /// older data. The chart's `kubernetes.json` turns this on.
         require_checkpoint: Option<bool> {
-            default: "false", bounds: "none", reload: Restart, example: "true"
+            default: "true without host", bounds: "none", reload: Restart, example: "true"
         },
         /// Names the callers without a sidecar in logs and live traffic, also if they are refused.
         /// The servers need the permission to list pods in all namespaces.

@@ -6,7 +6,8 @@ use lictor_api::{
     contract::ROOTS_KEY,
     mesh::AUTHORIZATION,
     types::rebuild::{
-        CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, RebuildRisk, RebuildState, synced_note,
+        CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, INSTALLING_NOTE, RebuildRisk, RebuildState,
+        synced_note,
     },
 };
 use lictor_core::state::{CertificateAuthority, heartbeat::placeholder};
@@ -20,17 +21,30 @@ use super::*;
 const BACKUP: &str = "backup";
 
 async fn start_server() -> Running {
-    start_server_with(false).await
+    start_server_with(|_| {}).await
 }
 
-async fn start_server_with(requires_checkpoint: bool) -> Running {
+fn require_checkpoint(config: &mut RuntimeConfig) {
+    config.kubernetes.as_mut().unwrap().requires_checkpoint = true;
+}
+
+fn risks(server: &Running) -> Vec<RebuildRisk> {
+    server.agent().role.as_ref().unwrap().rebuild.risks()
+}
+
+async fn write_heartbeat(server: &Running, note: &str) {
+    let heartbeat = Command::Register(placeholder("dc1", "east", note));
+    server.agent().server().unwrap().propose(heartbeat).await.unwrap();
+}
+
+async fn start_server_with(configure: impl FnOnce(&mut RuntimeConfig)) -> Running {
     let source = Source { node_name: Some("agent-one".into()), ..Source::default() };
     let mut config = lictor_config::build(source, true, Vec::new()).unwrap();
     config.listen = Listen::default();
     (config.server_port, config.serf_lan_port, config.serf_wan_port) = (0, 0, 0);
     in_kubernetes(&mut config);
     config.kubernetes.as_mut().unwrap().ca_backup_secret = Some(BACKUP.to_owned());
-    config.kubernetes.as_mut().unwrap().requires_checkpoint = requires_checkpoint;
+    configure(&mut config);
     Running::start_with_kubernetes(|| Ok(client()), config, &[]).await.unwrap()
 }
 
@@ -109,14 +123,21 @@ async fn proxies_wait_for_the_operator_if_the_checkpoint_is_unusable() {
 }
 
 #[tokio::test]
-async fn required_checkpoint_holds_proxies_on_vms() {
-    for status in [StatusCode::FORBIDDEN, StatusCode::SERVICE_UNAVAILABLE] {
-        set_object(CHECKPOINT_CONFIG_MAP, failure(status));
-        let server = start_server_with(true).await;
-        let monitor = server.agent().role.as_ref().unwrap().rebuild.clone();
-        wait_until(|| matches!(monitor.risks()[..], [RebuildRisk::AwaitedCheckpoint { .. }])).await;
+async fn empty_server_without_a_checkpoint_holds_all_proxies_until_the_first_sync() {
+    let damaged = json!({"data": {CHECKPOINT_KEY: "{bad"}});
+    for checkpoint in
+        [json!({}), damaged, failure(StatusCode::NOT_FOUND), failure(StatusCode::FORBIDDEN)]
+    {
+        set_object(CHECKPOINT_CONFIG_MAP, failure(StatusCode::SERVICE_UNAVAILABLE));
+        let server = start_server_with(require_checkpoint).await;
+        wait_until(|| matches!(risks(&server)[..], [RebuildRisk::AwaitedCheckpoint { .. }])).await;
         assert!(server.agent().wait_for_complete_state().now_or_never().is_none());
-        set_object(CHECKPOINT_CONFIG_MAP, json!({}));
+        write_heartbeat(&server, INSTALLING_NOTE).await;
+        let earlier = risks(&server);
+        set_object(CHECKPOINT_CONFIG_MAP, checkpoint);
+        wait_until(|| risks(&server) != earlier).await;
+        assert!(server.agent().wait_for_complete_state().now_or_never().is_none());
+        write_heartbeat(&server, &synced_note(0)).await;
         server.agent().wait_for_complete_state().await.unwrap();
         server.shutdown().await;
     }

@@ -17,11 +17,15 @@ use lictor_api::{
     types::{
         claim::{ClaimChanges, EndedPod},
         config_entry::{ConfigEntry, SERVICE_INTENTIONS},
+        rebuild::LastCompleteState,
         security_records::{SECURITY_RECORDS_CONFIG_MAP as NAME, SecurityRecords},
     },
 };
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use super::{POLL_INTERVAL, checkpoint::REWRITE_INTERVAL};
 use crate::{
@@ -32,6 +36,8 @@ use crate::{
 };
 
 const KEY: &str = "records.json";
+/// An administrator sets this key to `true`, so that one rebuild continues with incomplete records.
+const ACCEPT_KEY: &str = "accept-loss";
 /// Limits the load on etcd while pods change constantly.
 const SAVED_BYTES_PER_SECOND: u64 = 32 << 10;
 /// Keeps a request below the servers' size limit.
@@ -45,18 +51,29 @@ enum Error {
     Servers(#[from] ServersError),
     #[error("the ConfigMap is damaged")]
     Damaged(#[from] serde_json::Error),
+    #[error("the ConfigMap is missing, empty or forbidden")]
+    Missing,
+    #[error("the ConfigMap is outdated, because its last write failed: {0}")]
+    Outdated(String),
 }
+
+/// The newest records that this process has read. They replace a ConfigMap that cannot be written.
+pub(super) type LastRead = watch::Sender<Option<String>>;
 
 fn api(context: &Context<HttpServers>) -> Api<ConfigMap> {
     Api::namespaced(context.client.clone(), &context.config.namespace)
 }
 
 /// Performs the last stage of a rebuild.
-pub(super) async fn restore(context: &Context<HttpServers>) {
+pub(super) async fn restore(
+    context: &Context<HttpServers>,
+    checkpoint: &LastCompleteState,
+    last_read: &LastRead,
+) {
     context.rebuild.wait_for(Stage::SecurityRecords).await;
     let pass = context.rebuild.begin_pass(&[Stage::SecurityRecords]);
     let (mut backoff, mut last_error) = (backoff(), LastError::default());
-    while let Err(error) = try_restore(context).await {
+    while let Err(error) = try_restore(context, checkpoint, last_read).await {
         count_failure("checkpoint");
         if last_error.is_new(&error) {
             tracing::warn!(
@@ -71,29 +88,59 @@ pub(super) async fn restore(context: &Context<HttpServers>) {
     pass.complete();
 }
 
-async fn try_restore(context: &Context<HttpServers>) -> Result<(), Error> {
+async fn try_restore(
+    context: &Context<HttpServers>,
+    checkpoint: &LastCompleteState,
+    last_read: &LastRead,
+) -> Result<(), Error> {
     let map = match api(context).get_opt(NAME).await {
         // COMPAT: an older chart has no such ConfigMap, and grants no access to it.
         Err(kube::Error::Api(status)) if status.code == 403 => None,
         other => other.map_err(Box::new)?,
     };
-    let Some(text) = map.and_then(|map| map.data?.remove(KEY)) else {
-        if context.rebuild.has_lost_state() {
-            tracing::warn!(
-                config_map = NAME,
-                "no security records; deleted pods may be trusted again"
-            );
-        }
-        return Ok(());
-    };
-    let (saved, servers) = (serde_json::from_str::<SecurityRecords>(&text)?, &context.servers);
+    let data = map.and_then(|map| map.data).unwrap_or_default();
+    // Only a state that was lost after a checkpoint is certain to have had records.
+    let is_needed = context.rebuild.has_lost_state() && checkpoint.position.is_some();
+    let saved =
+        select_records(&data, last_read.borrow().as_ref(), is_needed.then_some(checkpoint))?;
+    apply(&context.servers, &saved).await?;
+    if data.contains_key(ACCEPT_KEY) {
+        let patch = Patch::Merge(json!({"data": {ACCEPT_KEY: null}}));
+        api(context).patch(NAME, &PatchParams::default(), &patch).await.map_err(Box::new)?;
+    }
+    Ok(())
+}
+
+/// Fails unless the records are complete for the `lost` state.
+fn select_records(
+    data: &BTreeMap<String, String>,
+    last_read: Option<&String>,
+    lost: Option<&LastCompleteState>,
+) -> Result<SecurityRecords, Error> {
+    let text = last_read.or(data.get(KEY)).ok_or(Error::Missing);
+    let records = text.and_then(|text| Ok(serde_json::from_str(text)?));
+    if data.get(ACCEPT_KEY).is_some_and(|it| it == "true") {
+        tracing::warn!(
+            config_map = NAME,
+            "the loss of records was accepted; deleted pods may be trusted again"
+        );
+        return Ok(records.unwrap_or_default());
+    }
+    match (records, lost.map(|it| &it.records_error)) {
+        (Err(Error::Missing), None) => Ok(SecurityRecords::default()),
+        (_, Some(Some(error))) if last_read.is_none() => Err(Error::Outdated(error.clone())),
+        (records, _) => records,
+    }
+}
+
+async fn apply(servers: &HttpServers, saved: &SecurityRecords) -> Result<(), Error> {
     let version = saved.version.as_ref().map(|it| json!(it).to_string());
     let query = version.as_deref().map(|json| ("version", json));
     let Some(current) = servers.security_records(query.as_slice()).await? else { return Ok(()) };
-    for ended in ended_pods(&saved, &current).chunks(PODS_PER_BATCH) {
+    for ended in ended_pods(saved, &current).chunks(PODS_PER_BATCH) {
         servers.claim(&ClaimChanges { ended: ended.to_vec(), ..<_>::default() }).await?;
     }
-    let [deleted, written] = entry_changes(&saved, &current);
+    let [deleted, written] = entry_changes(saved, &current);
     for entry in deleted {
         servers.remove_entry(entry).await?;
     }
@@ -136,7 +183,11 @@ fn entry_changes<'a>(
 }
 
 /// Passes the error of each write to `report`. Never returns.
-pub(super) async fn keep_saved(context: &Context<HttpServers>, report: impl Fn(Option<String>)) {
+pub(super) async fn keep_saved(
+    context: &Context<HttpServers>,
+    last_read: &LastRead,
+    report: impl Fn(Option<String>),
+) {
     let (mut saved, mut rewrite_at, mut last_error) =
         (String::new(), Instant::now(), LastError::default());
     let mut pause = Duration::ZERO;
@@ -145,6 +196,7 @@ pub(super) async fn keep_saved(context: &Context<HttpServers>, report: impl Fn(O
         pause = POLL_INTERVAL;
         // The other controllers report unreachable servers.
         let Ok(Some(text)) = read(context).await else { continue };
+        last_read.send_replace(Some(text.clone()));
         pause += Duration::from_secs(text.len() as u64 / SAVED_BYTES_PER_SECOND);
         if text == saved && Instant::now() < rewrite_at {
             continue;
@@ -187,6 +239,29 @@ mod tests {
     };
 
     use super::*;
+
+    #[test]
+    fn rebuild_waits_for_complete_records_unless_their_loss_is_accepted() {
+        let valid = r#"{"Pods": {"web": ""}}"#.to_owned();
+        let [current, outdated] = [None, Some("too long".to_owned())]
+            .map(|records_error| LastCompleteState { records_error, ..<_>::default() });
+        // The numbers of restored services, without and with the acceptance.
+        for (stored, last_read, lost, expected) in [
+            (None, None, None, [Some(0); 2]),
+            (None, None, Some(&current), [None, Some(0)]),
+            (Some("{bad"), None, Some(&current), [None, Some(0)]),
+            (Some(&*valid), None, Some(&current), [Some(1); 2]),
+            (Some(&*valid), None, Some(&outdated), [None, Some(1)]),
+            (Some("{}"), Some(&valid), Some(&outdated), [Some(1); 2]),
+        ] {
+            let found = ["false", "true"].map(|accept| {
+                let mut data = BTreeMap::from([(ACCEPT_KEY.to_owned(), accept.to_owned())]);
+                data.extend(stored.map(|text| (KEY.to_owned(), text.to_owned())));
+                select_records(&data, last_read, lost).ok().map(|it| it.pods.len())
+            });
+            assert_eq!(found, expected, "{stored:?} {lost:?}");
+        }
+    }
 
     #[test]
     fn only_pods_that_lost_their_name_are_revoked() {

@@ -78,6 +78,7 @@ pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Res
     for kind in ENTRY_KINDS {
         topics.add(Topic::ConfigKind(kind.into()));
     }
+    cx.agent.wait_until_checked().await?;
     let (meta, state) = cx.read(&request, topics, |state| Box::new(State::clone(state))).await?;
     cx.authorize(&Access::read_service(&service))?;
     cx.agent.require_rebuilt(&state)?;

@@ -141,6 +141,7 @@ pub(crate) async fn list_matching_intentions(
         })
     };
     authorize()?;
+    cx.agent.wait_until_checked().await?;
     let (meta, state) = read(&cx, &request, State::clone).await?;
     authorize()?;
     // Proxies authorize connections with this list.
@@ -162,6 +163,7 @@ pub(crate) async fn check_connection_allowed(
     // COMPAT: read access to the destination service is sufficient.
     let service = ServiceName::from(destination.as_str());
     cx.authorize(&Access::read_service(&service))?;
+    cx.agent.wait_until_checked().await?;
     if let Some(sample) = sample_request(&request, &destination)? {
         return Box::pin(check_request_allowed(&cx, &request, &source, &destination, sample)).await;
     }
