@@ -7,6 +7,7 @@
 //! INVARIANT: every request is decided with the current configuration. Key sets, verified tokens,
 //! token buckets and connections are kept across updates that do not change their settings.
 
+pub(crate) mod ca_expiry;
 pub(crate) mod client_certificate;
 mod connector;
 mod external;
@@ -104,7 +105,8 @@ struct CompiledChecks {
 
 impl Authorizer {
     pub(crate) fn new(state: Arc<State>, drain: Drain) -> Self {
-        Self { state, connector: Connector::new(drain), compiled: Mutex::default() }
+        let connector = Connector::new(drain, Arc::clone(&state.trusted_cas));
+        Self { state, connector, compiled: Mutex::default() }
     }
 
     /// Normalizes and authorizes a request. The JWT providers and external services may change its

@@ -42,6 +42,10 @@ impl record::RequestRecord for TrackedRequest {
         self.telemetry.set_response(status, headers);
     }
 
+    fn await_body(&mut self) {
+        self.telemetry.await_body();
+    }
+
     fn receive_body(&mut self) {
         self.telemetry.receive_body();
     }

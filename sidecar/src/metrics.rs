@@ -42,6 +42,7 @@ const BIND_FAILURES: &str = "lictor_sidecar_listener_bind_failures_total";
 const CERTIFICATE_EXPIRY: &str = "lictor_sidecar_certificate_expiry_timestamp_seconds";
 const PROBLEMS: &str = "lictor_sidecar_problems";
 const LISTENER_EXPIRY: &str = "lictor_sidecar_listener_certificate_expiry_timestamp_seconds";
+const JWKS_CA_EXPIRY: &str = "lictor_sidecar_jwks_ca_expiry_timestamp_seconds";
 const CERTIFICATE_REQUESTS: &str = "lictor_sidecar_certificate_requests_total";
 const SERVER_CONNECTED: &str = "lictor_sidecar_server_connected";
 const STREAM_FAILURES: &str = "lictor_sidecar_server_stream_failures_total";
@@ -137,6 +138,7 @@ fn describe_metrics() {
     describe_counter!(BIND_FAILURES, "Listeners that could not be opened");
     describe_gauge!(CERTIFICATE_EXPIRY, "Expiry of the current certificate, as Unix time");
     describe_gauge!(PROBLEMS, "Current problems, as lictor doctor reports them");
+    describe_gauge!(JWKS_CA_EXPIRY, "Earliest expiry of the CAs of JWT providers, as Unix time");
     describe_gauge!(LISTENER_EXPIRY, "Earliest expiry of a gateway's certificates, as Unix time");
     describe_counter!(CERTIFICATE_REQUESTS, "Certificate requests, by result");
     describe_gauge!(SERVER_CONNECTED, "1 while the configuration stream is open");
@@ -158,6 +160,10 @@ pub(crate) fn set_problems(problems: &[ReportedProblem]) {
 /// A gauge cannot be removed, so a gateway without certificates reports infinity.
 pub(crate) fn listener_expiry(unix_seconds: Option<i64>) {
     gauge!(LISTENER_EXPIRY).set(unix_seconds.map_or(f64::INFINITY, |end| end as f64));
+}
+
+pub(crate) fn jwks_ca_expiry(unix_seconds: Option<i64>) {
+    gauge!(JWKS_CA_EXPIRY).set(unix_seconds.map_or(f64::INFINITY, |end| end as f64));
 }
 
 /// Returns the value of [`NAMESPACE_LABEL`], or `None` if the series of `service` omit the label.

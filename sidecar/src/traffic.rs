@@ -4,11 +4,13 @@
 //! INVARIANT: a report holds the lock of the counters only to replace them with an empty table. It
 //! therefore never delays a request, and every report starts with room for new series.
 
+mod connection;
 mod counts;
-mod first_response;
 mod labels;
 pub(crate) mod peer_names;
+mod response;
 mod table;
+mod turns;
 mod waits;
 
 use std::{
@@ -24,13 +26,14 @@ use lictor_api::{
 };
 use tokio::sync::Notify;
 
+use self::{connection::FollowedConnection, labels::SeriesKey, table::SeriesTable, waits::Waits};
 pub(crate) use self::{
     counts::{Call, FailureReason},
     labels::Labels,
+    response::ResponseProgress,
     table::SeriesHint,
     waits::Wait,
 };
-use self::{first_response::FirstResponse, labels::SeriesKey, table::SeriesTable, waits::Waits};
 use crate::outcome::Class;
 
 /// The unreported calls and the open TCP connections of one proxy.
@@ -53,14 +56,14 @@ struct Counters {
 /// Counts a TCP connection as open until it is dropped.
 #[derive(Debug)]
 pub(crate) enum OpenConnection {
-    Followed(Box<FirstResponse>),
+    Followed(Box<FollowedConnection>),
     Overflow { _key: Arc<SeriesKey> },
 }
 
 impl OpenConnection {
     pub(crate) fn observe(&self, bytes: &lictor_copy::Bytes) {
-        if let Self::Followed(first_response) = self {
-            first_response.observe(bytes, Instant::now);
+        if let Self::Followed(connection) = self {
+            connection.observe(bytes, Instant::now);
         }
     }
 }
@@ -91,7 +94,11 @@ impl Traffic {
 
     /// Returns the waiting calls of a pair.
     pub(crate) fn wait_of(&self, labels: &Labels<&str>, now: Instant) -> Option<Arc<Wait>> {
-        self.counters.waits.of(&labels.with_linked_service(&self.linked_service).to_key()?, now)
+        self.counters.waits.of(
+            &labels.with_linked_service(&self.linked_service).to_key()?,
+            true,
+            now,
+        )
     }
 
     pub(crate) fn waiting_calls(&self) -> Vec<ReportedProblem> {
@@ -111,7 +118,7 @@ impl Traffic {
         }
         let call = Call { time: Instant::now(), failure, latency: None, is_unmatched: false };
         let open = failure.is_none().then(|| self.open_connection(labels, call.time)).flatten();
-        if !matches!(&open, Some(OpenConnection::Followed(it)) if it.counts_the_call()) {
+        if !matches!(&open, Some(OpenConnection::Followed(_))) {
             self.count_call(labels, &SeriesHint::default(), call);
         }
         open
@@ -119,7 +126,7 @@ impl Traffic {
 
     fn open_connection(&self, labels: &Labels<&str>, now: Instant) -> Option<OpenConnection> {
         let mut key = labels.with_linked_service(&self.linked_service).to_key()?;
-        let mut wait = self.counters.waits.of(&key, now);
+        let mut wait = self.counters.waits.of(&key, false, now);
         let mut open = lock(&self.counters.open);
         if open.len() >= MAX_SERIES_PER_REPORT && !open.contains(&key) {
             (key, wait) = (key.overflow(), None);
@@ -127,9 +134,12 @@ impl Traffic {
         let key = open.get(&key).cloned().unwrap_or_else(|| Arc::new(key));
         open.insert(Arc::clone(&key));
         Some(match wait {
-            Some(wait) => {
-                OpenConnection::Followed(Box::new(FirstResponse::new(key, wait, &self.counters)))
-            }
+            Some(wait) => OpenConnection::Followed(Box::new(FollowedConnection::open(
+                key,
+                wait,
+                &self.counters,
+                now,
+            ))),
             None => OpenConnection::Overflow { _key: key },
         })
     }

@@ -17,10 +17,12 @@ fn only_a_restart_of_all_servers_waits_for_kubernetes() {
     let acl = json!({"acl": {"enabled": true, "default_policy": "deny", "tokens": tokens}});
     world.machines.iter().for_each(|server| server.write_config("acl.json", &acl));
     world.launch();
+    let mut expired = rcgen::CertificateParams::default();
+    expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
     let kubernetes = json!({"kubernetes": {
         "namespace": "lictor", "operator_service_account": "lictor/operator",
         "host": "https://127.0.0.1:1", "service_account_jwt": "unused", "require_checkpoint": true,
-        "ca_cert": rcgen::generate_simple_self_signed([]).unwrap().cert.pem(),
+        "ca_cert": expired.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem(),
     }});
     for server in &mut world.machines {
         wait_for("a decision before the restart", || get(server, DECISION));
@@ -37,4 +39,7 @@ fn only_a_restart_of_all_servers_waits_for_kubernetes() {
         .map(|command| format!("{:?}", world.machines[0].sh(&format!("consul {command}"))));
     assert!(check.contains("Kubernetes has not confirmed"), "{check}");
     assert!(doctor.contains("all proxies wait until"), "{doctor}");
+    assert!(doctor.contains("the CA in kubernetes.ca_cert expired"), "{doctor}");
+    let metrics = get(&world.machines[0], "/v1/agent/metrics").unwrap().to_string();
+    assert!(metrics.contains("tls.external.expiry"), "{metrics}");
 }

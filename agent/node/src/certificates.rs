@@ -17,6 +17,7 @@ use crate::Agent;
 const DAY_SECONDS: i64 = 24 * 3600;
 /// How often the warning for an expiring or expired certificate is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(DAY_SECONDS.unsigned_abs());
+const EXTERNAL_READ_INTERVAL: Duration = Duration::from_secs(60);
 /// Warnings start this long before expiry. The alert starts later for a short-lived certificate.
 const MAX_NOTICE_SECONDS: i64 = 14 * DAY_SECONDS;
 
@@ -25,7 +26,14 @@ pub(crate) fn update_gauges(agent: &Agent) {
     let seconds_left = files.values().map(|it| it.end() - now).min();
     metrics::AGENT_CERTIFICATE_EXPIRY.set(seconds_left.map(|it| it as f64));
     metrics::ISSUED_CERTIFICATE_EXPIRY.set(issued.as_ref().map(|it| (it.end() - now) as f64));
-    let overdue = files.values().chain(&issued).filter(|it| it.is_overdue(now, MAX_NOTICE_SECONDS));
+    let external = agent.authority().map(|it| it.external_expiries()).unwrap_or_default();
+    metrics::EXTERNAL_CERTIFICATE_EXPIRY
+        .set(external.values().map(|it| it.end() - now).min().map(|it| it as f64));
+    let overdue = files
+        .values()
+        .chain(&issued)
+        .chain(external.values())
+        .filter(|it| it.is_overdue(now, MAX_NOTICE_SECONDS));
     metrics::OVERDUE_CERTIFICATES.set(overdue.count() as f64);
 }
 
@@ -33,8 +41,17 @@ fn unix_now() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed()
 }
 
-/// Logs expiring and expired certificates at startup and then once per day.
 pub async fn watch(agent: Arc<Agent>, shutdown: CancellationToken) {
+    let read_external = async {
+        while let Some(authority) = agent.authority() {
+            authority.read_external_expiries(agent.config.load_full()).await;
+            sleep(EXTERNAL_READ_INTERVAL).await;
+        }
+    };
+    shutdown.run_until_cancelled(async { tokio::join!(read_external, warn_daily(&agent)) }).await;
+}
+
+async fn warn_daily(agent: &Agent) {
     loop {
         for (file, expiry) in agent.tls.file_expiries() {
             if expiry.end() - unix_now() < MAX_NOTICE_SECONDS {
@@ -42,9 +59,7 @@ pub async fn watch(agent: Arc<Agent>, shutdown: CancellationToken) {
                 tracing::warn!(target: "agent", "{notice}");
             }
         }
-        if shutdown.run_until_cancelled(sleep(WARNING_INTERVAL)).await.is_none() {
-            return;
-        }
+        sleep(WARNING_INTERVAL).await;
     }
 }
 

@@ -12,6 +12,7 @@
 pub mod at_rest;
 mod backup;
 pub mod expiry;
+mod external_expiry;
 mod file_expiry;
 pub mod gateway_names;
 pub(crate) mod imported;
@@ -34,7 +35,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use lictor_api::{
     SpiffeId,
     pod::PodId,
@@ -197,6 +198,7 @@ pub struct MeshCa {
     leaf_cache: LeafCache,
     encryption: Option<KeyEncryption>,
     vault_error: ArcSwapOption<String>,
+    external_expiries: ArcSwap<external_expiry::ExternalExpiries>,
     /// The Vault settings in this server's configuration files.
     configured_vault: Option<Box<VaultCaConfig>>,
     kubernetes: Option<Arc<Kubernetes>>,
@@ -212,6 +214,7 @@ impl MeshCa {
             leaf_cache: LeafCache::default(),
             encryption: None,
             vault_error: ArcSwapOption::empty(),
+            external_expiries: ArcSwap::default(),
             configured_vault: None,
             kubernetes: None,
         }

@@ -5,7 +5,7 @@ import { createServer } from 'node:net';
 
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 
-import { effectOf, verdictOf } from '../src/lib/proxy-problems';
+import { effectOf } from '../src/lib/proxy-problems';
 import { TRAFFIC_PATH, type TrafficSummary } from '../src/lib/traffic';
 import { close, demo, end, free, isAccessible, open, proxy, shoot, until } from './support';
 
@@ -25,14 +25,14 @@ test('no page shows a gateway with a dead listener as healthy', async () => {
   await once(occupant, 'listening');
   await configure(listener(working, 'corp-app'), listener(taken, 'japan-app'));
   const problem = await until('the problem', async () => (JSON.parse(await agent.ask(TRAFFIC_PATH)) as TrafficSummary).Problems?.find(({ Port }) => Port === taken));
-  const [verdict, description] = [verdictOf(problem), `${effectOf(problem)} on port ${taken}`];
+  const [verdict, description] = ['broken', `${effectOf(problem)} on port ${taken}`];
 
   const page = await open(agent, '/ui/dc1/overview');
   const problems = page.getByRole('list', { name: 'Proxy problems' });
   await problems.getByText(description).waitFor();
-  await page.getByRole('heading', { name: /of public (are broken|is unknown)$/ }).waitFor();
+  await page.getByRole('heading', { name: /of public are broken$/ }).waitFor();
   await page.getByRole('link', { name: `public: ${verdict}`, exact: true }).waitFor();
-  await page.locator('a.isGateway:is(.critical, .unknown)', { hasText: 'public' }).waitFor();
+  await page.locator('a.isGateway.critical', { hasText: 'public' }).waitFor();
   expect(await page.getByText('All health checks are passing').count()).toBe(0);
   await isAccessible(page, 'the overview');
   await shoot(page, 'dead-gateway-overview');

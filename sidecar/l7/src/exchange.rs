@@ -245,7 +245,10 @@ impl<R: RequestRecord> Body for ResponseBody<R> {
                     (Outcome::because(Class::UpstreamReset, failure.text), failure.reset)
                 }),
                 Poll::Pending => match exchange.upload.handle().check_stall(cx) {
-                    Ok(()) => return Poll::Pending,
+                    Ok(()) => {
+                        exchange.record.await_body();
+                        return Poll::Pending;
+                    }
                     Err(evicted) => Err((evicted, None)),
                 },
             },
@@ -260,12 +263,13 @@ impl<R: RequestRecord> Body for ResponseBody<R> {
             }
         };
         exchange.deadlines.note_response_data();
-        exchange.record.receive_body();
         if let Some(trailers) = frame.as_ref().and_then(Frame::trailers_ref) {
             exchange.record.set_trailers(trailers);
         }
         if body.has_ended() {
             response.complete();
+        } else {
+            exchange.record.receive_body();
         }
         Poll::Ready(frame.map(Ok))
     }

@@ -21,8 +21,11 @@ pub trait ConnectionRecord: Sync {
 pub trait RequestRecord: Send + Unpin + 'static {
     fn set_response(&mut self, status: StatusCode, headers: &HeaderMap);
 
-    /// Records that a part of the response body has arrived.
+    /// Records that a part of the response body has arrived, and that more follows.
     fn receive_body(&mut self);
+
+    /// Records that the client is ready for a part of the body that has not arrived.
+    fn await_body(&mut self);
 
     fn set_trailers(&mut self, trailers: &HeaderMap);
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hyper::rt::Executor;
 use tokio::net::TcpStream;
 
+use super::ca_expiry::TrustedCas;
 use crate::net::{
     dial::{DialError, DnsCache},
     drain::Drain,
@@ -14,11 +15,12 @@ use crate::net::{
 pub(crate) struct Connector {
     dns: Arc<DnsCache>,
     pub(super) drain: Drain,
+    pub(super) trusted_cas: Arc<TrustedCas>,
 }
 
 impl Connector {
-    pub(crate) fn new(drain: Drain) -> Self {
-        Self { dns: Arc::default(), drain }
+    pub(crate) fn new(drain: Drain, trusted_cas: Arc<TrustedCas>) -> Self {
+        Self { dns: Arc::default(), drain, trusted_cas }
     }
 
     /// Connects to a host as it is written in a URL. The caller must apply a timeout.

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     access_log::failures::{Failures, ProblemSource},
+    authorization::ca_expiry::TrustedCas,
     control::snapshot::Snapshot,
     net::dial::DnsCache,
     policy::Policy,
@@ -50,6 +51,7 @@ pub(crate) struct State {
     pub(crate) listeners: watch::Sender<Listeners>,
     /// The expiry problems of a terminating gateway's TLS files.
     pub(crate) origin_problems: watch::Sender<Vec<ReportedProblem>>,
+    pub(crate) trusted_cas: Arc<TrustedCas>,
     /// Recent connection failures, shared by all proxies in this sidecar.
     pub(crate) failures: Arc<Failures>,
     pub(crate) telemetry: Arc<Telemetry>,
@@ -121,6 +123,7 @@ impl State {
             local_upstreams: watch::Sender::new(Arc::new(local_upstreams)),
             listeners: watch::Sender::default(),
             origin_problems: watch::Sender::default(),
+            trusted_cas: Arc::default(),
             failures: Arc::default(),
             telemetry: Arc::default(),
             traffic: Arc::default(),

@@ -34,7 +34,7 @@ pub(crate) fn problems(id: &str, chain: &[Validity]) -> Vec<TimedProblem> {
     problems
 }
 
-fn warning_start(validity: &Validity) -> i64 {
+pub(crate) fn warning_start(validity: &Validity) -> i64 {
     let (start, end) = (validity.not_before.timestamp(), validity.not_after.timestamp());
     end - MAX_WARNING_SECONDS.min((end - start) / WARNING_LIFETIME_DIVISOR)
 }

@@ -1,10 +1,8 @@
 //! Follows one request from its headers to the end of its response.
 
-use std::{mem, net::SocketAddr, sync::Arc, time::Instant};
+use std::{net::SocketAddr, sync::Arc, time::Instant};
 
-use http::{
-    HeaderMap, HeaderName, HeaderValue, StatusCode, header::CONTENT_LENGTH, request::Parts,
-};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, request::Parts};
 use rand::RngExt as _;
 use uuid::fmt::Hyphenated;
 
@@ -19,7 +17,7 @@ use crate::{
     metrics::requests::{MAX_GRPC_STATUS, RequestSample, RouteMetrics},
     outcome::{Class, FailureCause, Outcome, Side},
     target::{GatewayHop, ServiceSubset},
-    traffic::{Call, FailureReason, Labels, SeriesHint, Wait},
+    traffic::{Call, FailureReason, Labels, ResponseProgress, SeriesHint, Wait},
 };
 
 static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -71,11 +69,7 @@ pub(crate) struct RequestRecord {
     failure: Option<Outcome>,
     /// The failure that the destination's sidecar has reported in its response.
     reported_failure: Option<Class>,
-    /// False also for the response that this proxy makes for a client that has gone.
-    has_response: bool,
-    /// Headers that announce a length are no response without the body. An idle stream has no length.
-    awaits_body: bool,
-    is_waiting: bool,
+    response: ResponseProgress,
     is_complete: bool,
     /// The destination of an outbound request, after redirects and failover.
     peer: Option<Arc<ServiceSubset>>,
@@ -108,9 +102,7 @@ impl RequestRecord {
             grpc_status: None,
             failure: None,
             reported_failure: None,
-            has_response: false,
-            awaits_body: false,
-            is_waiting: false,
+            response: ResponseProgress::default(),
             is_complete: false,
             peer: None,
             is_unmatched: false,
@@ -126,7 +118,7 @@ impl RequestRecord {
     /// Counts the request as waiting until its response. Its route must be final.
     pub(crate) fn begin_wait(&mut self) {
         let source = &*self.source;
-        let wait = self.series_hint().wait.get_or_init(|| {
+        let wait = series_hint(source, &self.details).wait.get_or_init(|| {
             let dialed = self.details.service_name(&source.service);
             let labels = match source.side {
                 Side::Inbound => Labels::inbound(source.identity.as_ref()?.service_name()?),
@@ -135,31 +127,7 @@ impl RequestRecord {
             source.traffic.wait_of(&labels.with_http_route(""), self.started)
         });
         if let Some(wait) = wait {
-            wait.begin(self.started);
-            self.is_waiting = true;
-        }
-    }
-
-    fn end_wait(&mut self) {
-        if mem::take(&mut self.is_waiting)
-            && let Some(wait) = self.wait()
-        {
-            if self.has_response {
-                wait.respond(self.started, Instant::now())
-            } else {
-                wait.abandon(Instant::now())
-            }
-        }
-    }
-
-    fn wait(&self) -> Option<&Wait> {
-        self.series_hint().wait.get()?.as_deref()
-    }
-
-    fn series_hint(&self) -> &SeriesHint {
-        match &self.details.route {
-            Some(route) if self.source.side == Side::Outbound => &route.series_hint,
-            _ => &self.source.series_hint,
+            self.response.begin(wait, self.started);
         }
     }
 
@@ -190,11 +158,13 @@ impl RequestRecord {
         self.status = Some(status);
         self.grpc_status = parse_grpc_status(headers);
         let is_success = status.is_success() && self.grpc_status.is_none();
-        self.awaits_body = is_success && headers.contains_key(CONTENT_LENGTH);
-        if !self.awaits_body {
-            self.has_response = is_success
-                || headers.get(&REASON).is_none_or(|reason| reason != Class::Reset.as_str());
-            self.end_wait();
+        let is_answer = match is_success {
+            true => !self.response.expect_body(headers),
+            // This proxy also makes a response for a client that has gone.
+            false => headers.get(&REASON).is_none_or(|reason| reason != Class::Reset.as_str()),
+        };
+        if is_answer {
+            self.response.answer(wait(&self.source, &self.details), self.started);
         }
         // An inbound response comes from the application, and not from a sidecar.
         if self.source.side == Side::Outbound {
@@ -206,9 +176,17 @@ impl RequestRecord {
     }
 
     pub(crate) fn receive_body(&mut self) {
-        if mem::take(&mut self.awaits_body) {
-            self.has_response = true;
-            self.end_wait();
+        if self.response.awaits_body() {
+            match wait(&self.source, &self.details) {
+                Some(wait) => self.response.receive_part(wait, self.started, Instant::now()),
+                None => self.response.answer(None, self.started),
+            }
+        }
+    }
+
+    pub(crate) fn await_body(&mut self) {
+        if let Some(wait) = wait(&self.source, &self.details) {
+            self.response.pause(wait, Instant::now);
         }
     }
 
@@ -224,7 +202,9 @@ impl RequestRecord {
 
     /// Records that the response has ended normally.
     pub(crate) fn complete(&mut self) {
-        self.receive_body();
+        if self.response.awaits_body() {
+            self.response.answer(wait(&self.source, &self.details), self.started);
+        }
         self.is_complete = true;
     }
 
@@ -246,15 +226,16 @@ impl RequestRecord {
         }
     }
 
-    /// Returns why the request counts as an error. A client that goes away during the response is no
-    /// error, although the sidecar may then generate a gRPC error status.
-    fn failure_reason(&self, result: Class) -> Option<FailureReason> {
+    /// Ends the wait, and returns why the request counts as an error. A client that leaves a running
+    /// response is no error, although the sidecar may then generate a gRPC error status.
+    fn end_call(&mut self, result: Class, now: Instant) -> Option<FailureReason> {
+        let wait = wait(&self.source, &self.details);
+        let unanswered_since = self.response.end(wait, self.started, now);
         if result.is_failure() {
             return Some(FailureReason::Mesh(result));
         }
-        if !self.has_response && result != Class::Ok {
-            let reason = self.wait().map(|wait| wait.failure(self.started, Instant::now()));
-            return Some(reason.unwrap_or(FailureReason::Abandoned));
+        if let Some(since) = unanswered_since.filter(|_| result != Class::Ok) {
+            return Some(wait.map_or(FailureReason::Abandoned, |wait| wait.failure(since, now)));
         }
         if let Some(status) = self.status.filter(|status| status.as_u16() >= 500) {
             return Some(FailureReason::HttpStatus(status.as_u16()));
@@ -263,7 +244,7 @@ impl RequestRecord {
         self.grpc_status.filter(is_error).map(FailureReason::GrpcStatus)
     }
 
-    fn count_call(&self, sample: RequestSample, time: Instant) {
+    fn count_call(&self, sample: RequestSample, failure: Option<FailureReason>, time: Instant) {
         let source = &*self.source;
         let (labels, route) = match source.side {
             Side::Inbound => {
@@ -281,16 +262,16 @@ impl RequestRecord {
         };
         let labels = labels.in_datacenter(self.details.peer_datacenter.as_deref());
         let labels = labels.with_http_route(route.map_or("", |route| &*route.route));
-        let (failure, latency) = (self.failure_reason(sample.result), Some(sample.duration));
+        let latency = Some(sample.duration);
         let call = Call { time, failure, latency, is_unmatched: self.is_unmatched };
-        source.traffic.count_call(&labels, self.series_hint(), call);
+        source.traffic.count_call(&labels, series_hint(source, &self.details), call);
     }
 }
 
 impl Drop for RequestRecord {
     fn drop(&mut self) {
-        self.end_wait();
         let (now, outcome, span) = (Instant::now(), self.take_outcome(), self.span.take());
+        let failure = self.end_call(outcome.class, now);
         let (source, details) = (&*self.source, &self.details);
         let (side, service) = (source.side, details.service_name(&source.service));
         let sample = RequestSample {
@@ -305,7 +286,7 @@ impl Drop for RequestRecord {
             None => RouteMetrics::new(side, service, NO_ROUTE, NO_ROUTE).record(sample),
         }
         if self.is_call {
-            self.count_call(sample, now);
+            self.count_call(sample, failure, now);
         }
         let address = match side {
             Side::Inbound => Some(source.address),
@@ -325,6 +306,17 @@ impl Drop for RequestRecord {
             source.telemetry.spans.push(Span { start: *start, side, service, details, sample });
         }
     }
+}
+
+fn series_hint<'a>(source: &'a RequestSource, details: &'a RequestDetails) -> &'a SeriesHint {
+    match &details.route {
+        Some(route) if source.side == Side::Outbound => &route.series_hint,
+        _ => &source.series_hint,
+    }
+}
+
+fn wait<'a>(source: &'a RequestSource, details: &'a RequestDetails) -> Option<&'a Wait> {
+    series_hint(source, details).wait.get()?.as_deref()
 }
 
 /// Returns a random UUID. The thread's generator avoids a system call per request.

@@ -20,7 +20,9 @@ use lictor_api::{
 
 use super::{FailureReason, labels::SeriesKey, lock};
 
-const MIN_WAIT_SECONDS: u32 = 10;
+/// A caller that sends more after this time does not wait for a response. One that leaves has given up.
+pub(super) const MIN_WAIT: Duration = Duration::from_millis(500);
+const MIN_HANG_SECONDS: u32 = 10;
 /// A caller that leaves sooner has canceled its call, as healthy callers do.
 const MIN_TIMEOUT_SECONDS: u32 = 2;
 /// Abandoned calls count as long as they do in live traffic.
@@ -49,12 +51,16 @@ pub(crate) struct Wait {
     /// Whether a TCP caller has kept sending without any response, as a syslog client does.
     is_one_way: AtomicBool,
     /// Whether the destination ended the last TCP connection at once, without a response.
-    pub(super) was_cut: AtomicBool,
+    pub(super) was_dropped: AtomicBool,
+    /// Whether the first bytes of the last TCP connection were the caller's.
+    pub(super) does_caller_start: AtomicBool,
+    /// Whether a TCP caller has closed after waiting for the first response.
+    pub(super) has_timeouts: AtomicBool,
 }
 
 impl Waits {
     /// Returns `None` beyond the limit on series.
-    pub(super) fn of(&self, key: &SeriesKey, now: Instant) -> Option<Arc<Wait>> {
+    pub(super) fn of(&self, key: &SeriesKey, is_http: bool, now: Instant) -> Option<Arc<Wait>> {
         let mut waits = lock(&self.0);
         if let Some(wait) = waits.get(key) {
             return Some(Arc::clone(wait));
@@ -62,7 +68,9 @@ impl Waits {
         if waits.len() >= MAX_SERIES_PER_REPORT {
             waits.extract_if(.., |_, wait| Arc::strong_count(wait) == 1).next()?;
         }
-        Some(Arc::clone(waits.entry(key.clone()).or_insert_with(|| Arc::new(Wait::new(now)))))
+        Some(Arc::clone(
+            waits.entry(key.clone()).or_insert_with(|| Arc::new(Wait::new(now, is_http))),
+        ))
     }
 
     pub(super) fn problems(&self, now: Instant) -> Vec<ReportedProblem> {
@@ -72,7 +80,7 @@ impl Waits {
 }
 
 impl Wait {
-    fn new(created: Instant) -> Self {
+    pub(super) fn new(created: Instant, is_http: bool) -> Self {
         let (calls, since, abandoned, abandoned_at, slowest, slowest_at, has_responded, is_one_way) =
             Default::default();
         Self {
@@ -85,7 +93,9 @@ impl Wait {
             slowest_at,
             has_responded,
             is_one_way,
-            was_cut: AtomicBool::new(false),
+            was_dropped: AtomicBool::new(false),
+            does_caller_start: AtomicBool::new(is_http),
+            has_timeouts: AtomicBool::new(false),
         }
     }
 
@@ -93,7 +103,7 @@ impl Wait {
         seconds(now.saturating_duration_since(self.created))
     }
 
-    /// The call must end with [`Self::respond`], [`Self::abandon`] or [`Self::clear`].
+    /// The call must end with [`Self::respond`], [`Self::abandon`] or [`Self::withdraw`].
     pub(crate) fn begin(&self, now: Instant) {
         let mut calls = self.calls.load(Relaxed);
         if calls == 0 || self.is_over(calls, now) {
@@ -110,20 +120,29 @@ impl Wait {
             && self.clock(now).saturating_sub(self.abandoned_at.load(Relaxed)) > MEMORY_SECONDS
     }
 
-    /// A slow response raises the limits of the pair.
     pub(crate) fn respond(&self, began: Instant, now: Instant) {
+        self.record_duration(began, now);
+        self.clear();
+        self.has_responded.store(true, Relaxed);
+    }
+
+    /// A slow response raises the limits of the pair.
+    pub(super) fn record_duration(&self, began: Instant, now: Instant) {
         let waited = seconds(now.saturating_duration_since(began));
         if waited > 0 && waited >= self.slowest(now) / 2 {
             self.slowest.store(waited.max(self.slowest(now)), Relaxed);
             self.slowest_at.store(self.clock(now), Relaxed);
         }
-        self.clear();
-        self.has_responded.store(true, Relaxed);
     }
 
     pub(crate) fn abandon(&self, now: Instant) {
         self.abandoned_at.store(self.clock(now), Relaxed);
         self.abandoned.fetch_add(1, Relaxed);
+    }
+
+    /// Ends a call that says nothing about the destination.
+    pub(super) fn withdraw(&self) {
+        self.calls.store(self.calls.load(Relaxed).saturating_sub(1), Relaxed);
     }
 
     pub(super) fn clear(&self) {
@@ -158,18 +177,22 @@ impl Wait {
 
     pub(super) fn mark_one_way(&self) {
         self.clear();
-        self.was_cut.store(false, Relaxed);
+        self.was_dropped.store(false, Relaxed);
         self.is_one_way.store(true, Relaxed);
     }
 
-    fn problem(&self, now: Instant) -> Option<ReportedProblem> {
+    pub(super) fn problem(&self, now: Instant) -> Option<ReportedProblem> {
         let age = |time: &AtomicU32| self.clock(now).saturating_sub(time.load(Relaxed));
         let (calls, waited, limit) =
-            (self.calls.load(Relaxed), age(&self.since), self.limit(MIN_WAIT_SECONDS, now));
+            (self.calls.load(Relaxed), age(&self.since), self.limit(MIN_HANG_SECONDS, now));
         let is_one_way = self.is_one_way.load(Relaxed) && !self.has_responded();
+        // Without any data or timeout, the connections may belong to an unused pool.
+        let is_used = [&self.has_responded, &self.does_caller_start, &self.has_timeouts]
+            .iter()
+            .any(|it| it.load(Relaxed));
         let code = match calls {
             _ if waited <= limit || is_one_way || self.is_over(calls, now) => return None,
-            MIN_HANGING_CALLS.. => Code::CallsHang,
+            MIN_HANGING_CALLS.. if is_used => Code::CallsHang,
             _ if calls > self.abandoned.load(Relaxed) && waited <= MAX_SINGLE_WAIT_SECONDS => {
                 Code::CallWaits
             }
@@ -191,7 +214,7 @@ mod tests {
     #[test]
     fn only_unusual_waits_without_a_later_response_are_problems() {
         let (start, second) = (Instant::now(), Duration::from_secs(1));
-        let wait = Wait::new(start);
+        let wait = Wait::new(start, true);
         let codes =
             || [10, 11, 61, 901].map(|at| wait.problem(start + at * second).map(|it| it.code()));
         let (waits, hang) = (Some(Code::CallWaits), Some(Code::CallsHang));

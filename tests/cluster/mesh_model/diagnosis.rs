@@ -26,6 +26,8 @@ use crate::federation::MANAGEMENT_TOKEN;
 const FAILURE_MEMORY: Duration = Duration::from_secs(90);
 /// These subjects describe the machine that runs the test.
 const HOST_SUBJECTS: [&str; 4] = ["disk", "dns", "resolver", "open door"];
+const AGENT_SUBJECTS: [&str; 6] =
+    ["gossip", "leader", "quorum", "replication", "rebuild", "certificate"];
 const CALL_SUBJECTS: [&str; 3] = ["traffic", "failover", "gateway"];
 /// Each operation checks this many of the flows that it has changed, and one other flow.
 const EXPLAINED_CHANGES: usize = 3;
@@ -147,7 +149,7 @@ fn least_verdict(model: &Model, flow: Flow) -> Verdict {
     // A mesh gateway can keep all of a caller's connections away from one instance.
     let mut hung = expected.hung.iter().filter(|it| it.dc() == flow.caller.dc());
     let uses_certificate = (flow.caller, flow.service) == (Caller::ApiGateway, Service::Db);
-    if exclusions::has_diagnosis(model, flow, &expected) {
+    if exclusions::hides_failure(model, flow, &expected) {
         Verdict::Ok
     } else if expected.instances.is_empty() || uses_certificate && model.is_certificate_expired {
         Verdict::Unknown
@@ -187,7 +189,11 @@ fn judge_doctor(
     findings: &[Finding],
 ) -> Option<String> {
     // Each list of findings has a limit, after which a line counts the others.
-    let names = |it: &Finding, text: &str| it.text.contains(text) || it.text.contains(" more ");
+    let names = |it: &Finding, text: &str| {
+        it.text.contains(text)
+            || it.text.split(' ').nth(1) == Some("more")
+                && findings.iter().filter(|other| other.subject == it.subject).count() > 5
+    };
     for (least, text) in required_findings(model, dc) {
         if !findings.iter().any(|it| it.verdict >= least && names(it, &text)) {
             return Some(format!("lacks a finding of at least {least:?} with {text:?}"));
@@ -200,11 +206,21 @@ fn judge_doctor(
         Verdict::Ok
     });
     let is_justified = |it: &&Finding| {
-        !model.faults.is_empty()
+        model.faults.iter().any(|(part, fault)| may_cause(*part, *fault, &it.subject))
             || CALL_SUBJECTS.contains(&&*it.subject) && it.verdict <= for_calls
             || broken_gateway(model, dc).is_some_and(|gateway| it.text.contains(gateway.name()))
     };
     findings.iter().find(|it| !is_justified(it)).map(|it| format!("reports {:?}", it.text))
+}
+
+/// A fault of an application or a proxy must not be blamed on the agents.
+fn may_cause(part: Part, fault: Fault, subject: &str) -> bool {
+    let is_about_calls = subject == "proxy" || CALL_SUBJECTS.contains(&subject);
+    match (part, fault) {
+        (Part::Wan | Part::Agent(_) | Part::Machine(_), _) => true,
+        (Part::ProxyWan, _) | (_, Fault::Hung) => is_about_calls,
+        _ => !AGENT_SUBJECTS.contains(&subject),
+    }
 }
 
 fn broken_gateway(model: &Model, dc: Dc) -> Option<Caller> {

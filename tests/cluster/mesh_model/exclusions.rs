@@ -82,10 +82,11 @@ const EXCLUSIONS: &[Exclusion] = &[
         scope: Scope::Revocation(Instance::has_envoy),
     },
     Exclusion {
-        reason: "Envoy does not report its calls, so `explain` sees only its configuration",
+        reason: "Envoy does not report its calls, so only a sidecar in the same datacenter sees them hang",
         scope: Scope::Diagnosis(|model, flow, expected| {
             let is_silent = expected.parts.iter().any(|part| model.is_silent(*part));
-            flow.caller == Caller::EnvoyShop && (is_silent || !expected.hung.is_empty())
+            let is_unseen = |it: &Instance| it.has_envoy() || it.dc() != flow.caller.dc();
+            flow.caller == Caller::EnvoyShop && (is_silent || expected.hung.iter().any(is_unseen))
         }),
     },
 ];
@@ -116,6 +117,6 @@ pub(super) fn has_revocation(instance: Instance) -> bool {
     find(|scope| matches!(scope, Scope::Revocation(applies) if applies(instance))).is_some()
 }
 
-pub(super) fn has_diagnosis(model: &Model, flow: Flow, expected: &Expected) -> bool {
+pub(super) fn hides_failure(model: &Model, flow: Flow, expected: &Expected) -> bool {
     find(|scope| matches!(scope, Scope::Diagnosis(it) if it(model, flow, expected))).is_some()
 }

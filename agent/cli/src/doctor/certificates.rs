@@ -15,7 +15,10 @@ pub(super) fn findings(agent: &Diagnosis, now: i64) -> Vec<Finding> {
         let mend = "its renewal fails; the agent's log has the cause";
         expiry_finding(SUBJECT, "the agent's certificate from the mesh CA", end, now, mend)
     });
-    files.chain(issued).collect()
+    let external = agent.overdue_external_certificates.iter().map(|(name, end)| {
+        expiry_finding(SUBJECT, name, *end, now, "get a new one from that system, and replace it")
+    });
+    files.chain(issued).chain(external).collect()
 }
 
 #[cfg(test)]

@@ -146,6 +146,8 @@ pub(super) struct Diagnosis {
     pub(super) certificates: BTreeMap<String, i64>,
     /// The expiry of the certificate from the mesh CA, if its renewal is overdue.
     pub(super) overdue_certificate: Option<i64>,
+    /// The same for connections to other systems, by description.
+    pub(super) overdue_external_certificates: BTreeMap<String, i64>,
     /// The error that prevents this server from signing mesh certificates.
     pub(super) authority: Option<String>,
     /// Whether `authority` is about a missing or expired intermediate CA.

@@ -113,7 +113,10 @@ fn denial_finding(
     let mend = if backend.is_denied_by_default {
         let is_kubernetes = gateway.kubernetes_gateway.is_some();
         owners.resource_advice(name, target).filter(|_| is_kubernetes).unwrap_or_else(|| {
-            format!("to allow them: lictor intention create {quoted} {}", shell_quote(target))
+            format!(
+                "if that name is right, allow them: lictor intention create {quoted} {}",
+                shell_quote(target)
+            )
         })
     } else {
         format!("change the intention that lictor explain {quoted} {} shows", shell_quote(service))

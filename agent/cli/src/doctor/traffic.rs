@@ -181,10 +181,7 @@ fn totals_finding(summary: &TrafficSummary) -> Finding {
     let errors: u64 = summary.rows.iter().map(|row| row.recent.errors).sum();
     let mut text = match requests {
         0 => "no mesh calls were counted in the last minute".to_owned(),
-        _ => format!(
-            "{} of {requests} mesh calls succeeded in the last minute",
-            requests.saturating_sub(errors)
-        ),
+        _ => format!("{errors} of {requests} mesh calls failed in the last minute"),
     };
     let silent = &summary.coverage.silent_proxies;
     if let Some(first) = silent.first() {

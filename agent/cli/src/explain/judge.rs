@@ -173,8 +173,11 @@ pub(super) fn build_explain_report(
     let has_upstream = findings
         .iter()
         .any(|it| matches!(it.subject, "upstream" | LISTENER) && it.verdict == Verdict::Ok);
-    let has_doubt =
-        findings.iter().any(|it| it.verdict != Verdict::Ok && DOUBT_SUBJECTS.contains(&it.subject));
+    let is_unobserved = findings.iter().any(|it| it.subject == traffic::COVERAGE);
+    let has_doubt = is_unobserved
+        || findings
+            .iter()
+            .any(|it| it.verdict != Verdict::Ok && DOUBT_SUBJECTS.contains(&it.subject));
     // The summary quotes the cause of a total failure, or else the failing calls.
     let broken = findings.iter().filter(|it| it.verdict == Verdict::Broken);
     let rank = |subject: &str| PARTIAL_FAILURE_SUBJECTS.iter().position(|it| *it == subject);
@@ -191,6 +194,10 @@ pub(super) fn build_explain_report(
         }
     });
     DiagnosisReport::new(findings, |verdict, text| match verdict {
+        Verdict::Ok if is_unobserved => format!(
+            "The mesh allows {source} to call {destination}. The results are unknown, because Envoy \
+             does not report its calls"
+        ),
         Verdict::Ok => format!("{source} reaches {destination}"),
         Verdict::Warning if has_upstream && !has_doubt => {
             format!("{source} reaches {destination}, but check this first: {text}")

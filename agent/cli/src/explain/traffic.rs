@@ -8,7 +8,8 @@ use lictor_api::{
     failure::Class,
     traffic::{ABANDONED_REASON, NO_RESPONSE_REASON},
     types::traffic::{
-        CountedBy, FailureCount, SilentProxy, TrafficRow, TrafficStatus, TrafficSummary,
+        CountedBy, FailureCount, SilentProxy, TrafficProtocol, TrafficRow, TrafficStatus,
+        TrafficSummary,
     },
 };
 
@@ -28,6 +29,8 @@ use crate::diagnosis::{
     },
 };
 
+/// The subject of the finding that the source does not report its calls.
+pub(super) const COVERAGE: &str = "coverage";
 const MAX_LISTED_ROWS: usize = 5;
 const RETRY_ADVICE: &str = "send the call again, and repeat this command";
 
@@ -73,6 +76,10 @@ fn describe_totals(facts: &ExplainFacts, summary: &TrafficSummary, rows: &[&Traf
     };
     match requests {
         0 => format!("no calls from {source}{route} were counted in the last {period}{open}"),
+        // Some protocols have no responses, so a connection without a failure proves less.
+        _ if rows.iter().all(|row| row.protocol == TrafficProtocol::Tcp) => format!(
+            "{errors} of {requests} connections from {source} failed in the last {period}{open}"
+        ),
         _ => format!(
             "{} of {requests} calls from {source}{route} succeeded in the last {period}{open}",
             requests.saturating_sub(errors)
@@ -199,7 +206,7 @@ fn is_down(row: &TrafficRow) -> bool {
 fn envoy_source_finding(facts: &ExplainFacts) -> Option<Finding> {
     let source = &facts.source.name;
     let text = format!("Envoy does not report traffic, so calls from {source} may be missing");
-    (!facts.source.envoys.is_empty()).then(|| Finding::ok(TRAFFIC, text))
+    (!facts.source.envoys.is_empty()).then(|| Finding::ok(COVERAGE, text))
 }
 
 /// Warns that calls may be missing from the counts. The destination's proxies matter only if the

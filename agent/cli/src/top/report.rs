@@ -5,8 +5,9 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use jiff::Timestamp;
 use lictor_api::{
     contract::SIDECAR_PROXY_SUFFIX,
+    failure::Class,
     namespace,
-    types::proxy_problem::ProxyProblem,
+    types::proxy_problem::{ProblemVerdict, ProxyProblem},
     types::traffic::{
         CountedBy, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary, UNKNOWN_CALLER,
         is_unidentified_caller,
@@ -84,12 +85,22 @@ impl Report {
         notes.extend(coverage_notes(&summary, is_partial));
         let mut rows = summary.rows;
         // The sort is stable and ignores rates, so rows keep their places between refreshes.
-        rows.sort_by_key(|row| {
+        rows.sort_by_cached_key(|row| {
             let severity = Some(row.status).filter(|status| *status >= TrafficStatus::Denied);
             let has_errors = period.counts(row).errors > 0;
-            Reverse((severity, has_errors, row.status != TrafficStatus::Idle))
+            Reverse((
+                severity,
+                is_in_doubt(&summary.problems, row),
+                has_errors,
+                row.status != TrafficStatus::Idle,
+            ))
         });
         Self { title, period, rows, notes, problems: summary.problems }
+    }
+
+    /// Returns the header and the first `count` rows.
+    pub(super) fn cells(&self, count: usize) -> Vec<Vec<String>> {
+        table::cells(&self.rows[..count], self.period, |row| is_in_doubt(&self.problems, row))
     }
 
     /// Returns the lines below the table.
@@ -110,7 +121,7 @@ impl Report {
     pub(super) fn render(&self) -> String {
         let mut text = format!("{}\n\n", output::escape_cell(&self.title));
         if !self.rows.is_empty() {
-            text += &output::render_table(&table::cells(&self.rows, self.period));
+            text += &output::render_table(&self.cells(self.rows.len()));
             if !self.footer().is_empty() {
                 text.push('\n');
             }
@@ -121,6 +132,12 @@ impl Report {
         }
         text
     }
+}
+
+/// Returns whether the counts of `row` look healthier than its proxies.
+fn is_in_doubt(problems: &[ProxyProblem], row: &TrafficRow) -> bool {
+    row.status < TrafficStatus::Denied
+        && problems.iter().any(|it| it.verdict != ProblemVerdict::Warning && affects(it, row))
 }
 
 fn affects(problem: &ProxyProblem, row: &TrafficRow) -> bool {
@@ -174,7 +191,17 @@ fn coverage_notes(summary: &TrafficSummary, is_partial: bool) -> Vec<String> {
 
 /// Returns a note with the command that shows the other side of calls between datacenters.
 fn describe_other_datacenters(rows: &[TrafficRow]) -> Option<String> {
-    let ends = rows.iter().flat_map(|row| [&row.source_datacenter, &row.destination_datacenter]);
+    // A datacenter that no call has reached may be a typo.
+    let is_reached = |row: &&TrafficRow| {
+        !row.total
+            .failures
+            .iter()
+            .any(|it| it.reason == Class::NoEndpoints.as_str() && it.count == row.total.requests)
+    };
+    let ends = rows
+        .iter()
+        .filter(is_reached)
+        .flat_map(|row| [&row.source_datacenter, &row.destination_datacenter]);
     let names = BTreeSet::from_iter(ends.map(String::as_str).filter(|name| !name.is_empty()));
     let names = Vec::from_iter(names);
     let note = match names.as_slice() {
@@ -238,6 +265,8 @@ mod tests {
         let report = Report::new(summary, Scope::default(), Period::Total, false);
         assert_eq!(Vec::from_iter(report.json_rows().iter().map(|it| it.problems.len())), [1, 0]);
         assert!(report.notes.is_empty() && report.render().contains("Problem: a proxy of api"));
+        let lines = lines(&report);
+        assert!(lines[3].ends_with("unknown -") && lines[4].ends_with("idle -"), "{lines:?}");
     }
 
     fn canary_report(period: Period) -> Report {

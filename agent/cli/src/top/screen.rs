@@ -70,7 +70,7 @@ fn table_lines(report: &Report, width: usize, height: usize) -> Vec<String> {
     let count = report.rows.len();
     // The header takes one line, and the number of omitted rows takes another.
     let shown = if count < height { count } else { height.saturating_sub(2) };
-    let mut cells = table::cells(&report.rows[..shown], report.period);
+    let mut cells = report.cells(shown);
     fit_columns(&mut cells, width);
     let mut lines = Vec::from_iter(output::render_table(&cells).lines().map(str::to_owned));
     if shown < count {

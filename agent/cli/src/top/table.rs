@@ -29,18 +29,22 @@ impl Period {
 }
 
 /// Returns the header and the escaped cells of each row.
-pub(super) fn cells(rows: &[TrafficRow], period: Period) -> Vec<Vec<String>> {
+pub(super) fn cells(
+    rows: &[TrafficRow],
+    period: Period,
+    is_in_doubt: impl Fn(&TrafficRow) -> bool,
+) -> Vec<Vec<String>> {
     let mut header = vec!["SOURCE", "DESTINATION", "SUBSET", "ROUTE"];
     if period == Period::Total {
         header.extend(["REQUESTS", "ERRORS"]);
     }
     header.extend(["RATE", "ERROR%", "P50", "P99", "OPEN", "STATUS", "FAILURE"]);
     let mut table = vec![Vec::from_iter(header.into_iter().map(str::to_owned))];
-    table.extend(rows.iter().map(|row| row_cells(row, period)));
+    table.extend(rows.iter().map(|row| row_cells(row, period, is_in_doubt(row))));
     table
 }
 
-fn row_cells(row: &TrafficRow, period: Period) -> Vec<String> {
+fn row_cells(row: &TrafficRow, period: Period, is_in_doubt: bool) -> Vec<String> {
     let counts = period.counts(row);
     let mut cells = vec![
         format_service(&row.source, &row.source_datacenter),
@@ -62,7 +66,7 @@ fn row_cells(row: &TrafficRow, period: Period) -> Vec<String> {
         counts.p50_ms.map(format_latency).unwrap_or_default(),
         counts.p99_ms.map(format_latency).unwrap_or_default(),
         if is_tcp { row.open_connections.to_string() } else { String::new() },
-        status_name(row.status).to_owned(),
+        if is_in_doubt { "unknown" } else { status_name(row.status) }.to_owned(),
         counts.failures.first().map(|failure| failure.reason.clone()).unwrap_or_default(),
     ]);
     let escape = |cell: &String| output::escape_cell(if cell.is_empty() { NO_VALUE } else { cell });

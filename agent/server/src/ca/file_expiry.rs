@@ -7,7 +7,7 @@ use std::{
     slice,
 };
 
-use lictor_config::{RuntimeConfig, runtime::TlsProtocol};
+use lictor_config::RuntimeConfig;
 use lictor_transport::tls::material;
 use rustls_pki_types::CertificateDer;
 use x509_parser::parse_x509_certificate;
@@ -21,7 +21,7 @@ pub(super) fn read(config: &RuntimeConfig) -> BTreeMap<String, Expiry> {
     for files in [&config.tls.internal_rpc, &config.tls.https, &config.tls.grpc] {
         let chain = files.cert_file.as_deref().map(certificates).unwrap_or_default();
         found.extend(files.cert_file.clone().zip(Expiry::of(&chain)));
-        found.extend(authority(files, &chain));
+        found.extend(authority(files.ca_file.clone(), files.ca_path.as_deref(), &chain));
     }
     found.sort_by_key(|(_, expiry)| expiry.end());
     let mut earliest = BTreeMap::new();
@@ -33,16 +33,20 @@ pub(super) fn read(config: &RuntimeConfig) -> BTreeMap<String, Expiry> {
 
 /// Selects the CA that expires last, because a bundle may keep replaced CAs. Prefers the issuers of
 /// `chain`, so that an unrelated CA cannot hide their expiry.
-fn authority(files: &TlsProtocol, chain: &[CertificateDer<'_>]) -> Option<(PathBuf, Expiry)> {
+pub(super) fn authority(
+    ca_file: Option<PathBuf>,
+    ca_path: Option<&Path>,
+    chain: &[CertificateDer<'_>],
+) -> Option<(PathBuf, Expiry)> {
     let issuers = Vec::from_iter(
         chain
             .iter()
             .filter_map(|der| Some(parse_x509_certificate(der).ok()?.1.issuer().to_string())),
     );
-    let directory = files.ca_path.as_ref().and_then(|path| fs::read_dir(path).ok());
+    let directory = ca_path.and_then(|path| fs::read_dir(path).ok());
     let listed = directory.into_iter().flatten().flatten().map(|entry| entry.path());
     let mut candidates = Vec::new();
-    for file in listed.filter(|path| path.is_file()).chain(files.ca_file.clone()) {
+    for file in listed.filter(|path| path.is_file()).chain(ca_file) {
         for der in certificates(&file) {
             let is_issuer = parse_x509_certificate(&der)
                 .is_ok_and(|(_, it)| issuers.contains(&it.subject().to_string()));
@@ -55,7 +59,7 @@ fn authority(files: &TlsProtocol, chain: &[CertificateDer<'_>]) -> Option<(PathB
     best.map(|(_, file, expiry)| (file, expiry))
 }
 
-fn certificates(file: &Path) -> Vec<CertificateDer<'static>> {
+pub(super) fn certificates(file: &Path) -> Vec<CertificateDer<'static>> {
     material::certificates("certificates", file).unwrap_or_default()
 }
 

@@ -6,7 +6,7 @@
 //!
 //! INVARIANT: the signing intermediate is the first of the active root's intermediates.
 
-mod environment;
+pub(super) mod environment;
 mod maintenance;
 mod pki;
 mod session;

@@ -133,10 +133,13 @@ metrics! {
     counter Count "lictor.streams.rejected" => STREAMS_REJECTED ["kind", "limit"];
     /// Tasks restarted after an unexpected exit.
     counter Count "lictor.task.restarts" => (task::RESTARTS) ["task"];
+    /// Time until the first certificate for Vault, the Kubernetes API or an auth method expires.
+    /// Servers only.
+    gauge Seconds "lictor.tls.external.expiry" => EXTERNAL_CERTIFICATE_EXPIRY [];
     /// Time until the agent's certificate from the mesh CA expires: that of `auto_encrypt`, or of a
     /// server's gRPC and HTTPS listeners. The agent renews it.
     gauge Seconds "lictor.tls.issued.expiry" => ISSUED_CERTIFICATE_EXPIRY [];
-    /// The agent's TLS files and issued certificates with less than 14 days and less than a fifth
+    /// The agent's own and external certificates with less than 14 days and less than a fifth
     /// of their lifetime left.
     gauge Count "lictor.tls.overdue" => OVERDUE_CERTIFICATES [];
     /// Live client agents in the datacenter. Servers only.

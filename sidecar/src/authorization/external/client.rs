@@ -294,7 +294,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let settings = v1::ExternalAuthorization { address, ..<_>::default() };
-        (ServiceClient::new(&settings, &Connector::new(Drain::default())).unwrap(), listener)
+        (
+            ServiceClient::new(&settings, &Connector::new(Drain::default(), <_>::default()))
+                .unwrap(),
+            listener,
+        )
     }
 
     /// Returns the error of a check, and the seconds until it occurred.

@@ -20,7 +20,10 @@ use tokio::{
 };
 
 use super::download::{download_key_set, millis_or, read_small_file};
-use crate::{authorization::connector::Connector, net::fetch::Failure};
+use crate::{
+    authorization::{ca_expiry::CaExpiry, connector::Connector},
+    net::fetch::Failure,
+};
 
 const DEFAULT_CACHE_DURATION: Duration = Duration::from_secs(300);
 const MAX_CACHE_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -38,6 +41,7 @@ pub(super) struct KeySource {
     provider: String,
     origin: Option<Keys>,
     connector: Connector,
+    ca: Arc<CaExpiry>,
     status: watch::Sender<LoadStatus>,
 }
 
@@ -68,6 +72,7 @@ impl KeySource {
             provider: settings.name.clone(),
             origin: settings.keys.clone(),
             connector: connector.clone(),
+            ca: connector.trusted_cas.track(&settings.name),
             status: watch::Sender::new(LoadStatus {
                 keys: None,
                 empty_since: None,
@@ -159,7 +164,7 @@ impl KeySource {
         let max_pause = millis_or(remote.retry_max_interval_ms.into(), first_pause * 10);
         let mut backoff = Backoff::new(first_pause, max_pause);
         for retries_left in (0..=remote.max_retries).rev() {
-            let document = download_key_set(remote, &self.connector).await;
+            let document = download_key_set(remote, &self.connector, &self.ca).await;
             let is_loaded = self.record_attempt(document, lifetime.min(MAX_CACHE_DURATION));
             // If this task holds the only reference, the provider was removed or changed.
             if is_loaded || retries_left == 0 || Arc::strong_count(self) == 1 {

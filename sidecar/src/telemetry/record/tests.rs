@@ -134,11 +134,11 @@ fn canceled_request_is_a_reset_and_not_a_failure() {
 fn request_without_a_response_is_abandoned() {
     let mut record =
         RequestRecord::begin(&request_source(Side::Outbound, "hung"), &mut request_head());
-    assert_eq!(record.failure_reason(Class::Reset), Some(FailureReason::Abandoned));
+    assert_eq!(record.end_call(Class::Reset, Instant::now()), Some(FailureReason::Abandoned));
     record.set_response(StatusCode::BAD_REQUEST, &one_header("x-lictor-reason", "reset"));
-    assert_eq!(record.failure_reason(Class::Reset), Some(FailureReason::Abandoned));
+    assert_eq!(record.end_call(Class::Reset, Instant::now()), Some(FailureReason::Abandoned));
     record.set_response(StatusCode::BAD_REQUEST, &HeaderMap::new());
-    assert_eq!(record.failure_reason(Class::Reset), None);
+    assert_eq!(record.end_call(Class::Reset, Instant::now()), None);
 }
 
 #[test]
@@ -146,9 +146,9 @@ fn announced_body_must_begin() {
     let mut record =
         RequestRecord::begin(&request_source(Side::Outbound, "stalled"), &mut request_head());
     record.set_response(StatusCode::OK, &one_header("content-length", "5"));
-    assert_eq!(record.failure_reason(Class::Reset), Some(FailureReason::Abandoned));
+    assert_eq!(record.end_call(Class::Reset, Instant::now()), Some(FailureReason::Abandoned));
     record.receive_body();
-    assert_eq!(record.failure_reason(Class::Reset), None);
+    assert_eq!(record.end_call(Class::Reset, Instant::now()), None);
 }
 
 #[test]

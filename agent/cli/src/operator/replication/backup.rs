@@ -73,7 +73,8 @@ pub(super) fn save(path: &Path, entries: Vec<ConfigEntry>) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Returns whether `text` has the layout, order and indexes that [`save`] writes.
+/// Returns whether `text` has the order and indexes that [`save`] writes. A list of one kind also
+/// needs the layout, because the API returns such lists.
 ///
 /// COMPAT: backups have no marker. That of a datacenter without entries is `[]` and a newline.
 pub(super) fn is_backup(text: &str) -> bool {
@@ -81,8 +82,9 @@ pub(super) fn is_backup(text: &str) -> bool {
     let Ok(formatted) = serde_json::to_string_pretty(&entries) else { return false };
     // Escape sequences and floats may change in a round trip, so only the layout is compared.
     let indent = |line: &str| line.len() - line.trim_start().len();
-    text.ends_with('\n')
-        && text.lines().map(indent).eq(formatted.lines().map(indent))
+    let has_layout =
+        text.ends_with('\n') && text.lines().map(indent).eq(formatted.lines().map(indent));
+    (has_layout || entries.iter().any(|it| it["Kind"] != entries[0]["Kind"]))
         && entries.iter().all(|it| it["ModifyIndex"].as_u64() > Some(0))
         && entries.iter().map(|it| kind_rank(it["Kind"].as_str().unwrap_or_default())).is_sorted()
 }
@@ -252,6 +254,7 @@ mod tests {
             save(&path, entries[..count].to_vec()).unwrap();
             assert!(is_backup(&entry_file::load(path.to_str().unwrap()).unwrap()), "{count}");
         }
+        assert!(is_backup(&json!([entries[1], entries[0]]).to_string()));
         let api_response = json!([entries[0]]);
         for text in [
             "[]".to_owned(),

@@ -51,7 +51,15 @@ pub(super) async fn collect_diagnostics(agent: &Agent) -> Result<Value, HttpErro
     let namesakes = agent.pools.namesakes();
     let now = jiff::Timestamp::now().as_second();
     let overdue = agent.tls.issued_expiry().filter(|it| it.is_overdue(now, WARNING_SECONDS));
+    let mut external = BTreeMap::new();
+    if let Some(authority) = agent.authority() {
+        authority.read_external_expiries(agent.config.load_full()).await;
+        let expiries = authority.external_expiries();
+        let overdue = expiries.iter().filter(|(_, it)| it.is_overdue(now, WARNING_SECONDS));
+        external.extend(overdue.map(|(name, it)| (name.clone(), it.end())));
+    }
     Ok(json!({
+        "OverdueExternalCertificates": external,
         "OpenDoors": doors,
         "Disk": disk,
         "Certificates": certificates,

@@ -166,4 +166,12 @@ fn report_has_instances_denials_and_problems() {
     assert_eq!((gateway.healthy_instances, gateway.routes.len()), (Some(1), 2));
     assert_eq!(report(&state, Selection::Backend("files")).gateways[0].backends.len(), 1);
     assert!(report(&state, Selection::Backend("db")).gateways.is_empty());
+
+    let listeners = json!([{"Name": "http", "Port": 80, "Protocol": "http"}]);
+    super::write_entry(
+        &mut state,
+        json!({"Kind": "api-gateway", "Name": "unused", "Listeners": listeners}),
+    );
+    let gateways = report(&state, Selection::All).gateways;
+    assert_eq!(Vec::from_iter(gateways.iter().map(|it| it.has_no_routes)), [false, true]);
 }

@@ -14,7 +14,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const UNSUPPORTED_VARIABLES: [&str; 3] = ["VAULT_PROXY_ADDR", "VAULT_HTTP_PROXY", "VAULT_HEADERS"];
 
 /// Returns a variable of this process, unless it is empty.
-pub(super) fn process_variable(name: &str) -> Option<String> {
+pub(crate) fn process_variable(name: &str) -> Option<String> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty())?;
     Some(value.to_string_lossy().into_owned())
 }
@@ -31,7 +31,7 @@ pub(super) fn warn_about_unsupported_variables() {
     }
 }
 
-pub(super) fn client_config(
+pub(crate) fn client_config(
     settings: &VaultCaConfig,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Config, Error> {

@@ -80,6 +80,8 @@ fn source_without_a_public_listener_is_not_reported_as_stopped() {
     let findings = evaluate_facts(&facts);
     assert!(findings.iter().all(|finding| finding.verdict == Verdict::Ok), "{findings:?}");
     assert!(findings.iter().any(|it| it.text.starts_with("Envoy does not report traffic")));
+    let report = format!("{:?}", build_explain_report(findings, "web", "db"));
+    assert!(report.contains("The results are unknown"), "{report}");
 
     close_port(&mut facts);
     let stopped = find(&facts, "caller").unwrap();

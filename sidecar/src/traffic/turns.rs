@@ -1,0 +1,142 @@
+//! Detects a hang on an established TCP connection, such as one of a database pool.
+//!
+//! The bytes are opaque, and acknowledgements get no response. A message therefore counts as a
+//! request only if the earlier ones like it were answered.
+
+use std::time::{Duration, Instant};
+
+use super::waits::{MIN_WAIT, Wait};
+
+/// A message that follows the peer's data sooner may only acknowledge it.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+/// More than the round trips of a TLS handshake.
+const MIN_ANSWERED_AFTER_PAUSE: i32 = 4;
+const MIN_ALTERNATIONS: u32 = 32;
+/// The credit after a message that needed no response.
+const CREDIT_AFTER_UNANSWERED: i32 = -32;
+/// A caller that keeps sending for this long needs no responses.
+const MAX_WAIT: Duration = Duration::from_secs(15 * 60);
+
+#[derive(Debug)]
+pub(super) struct Turns {
+    received_at: Instant,
+    /// Counts the answered messages that followed a pause.
+    credit: i32,
+    /// `None` once the caller has sent twice in a row.
+    alternations: Option<u32>,
+    open: Option<Turn>,
+}
+
+/// The caller's messages since the last response.
+#[derive(Debug)]
+struct Turn {
+    began: Instant,
+    sent_at: Instant,
+    follows_pause: bool,
+    is_repeated: bool,
+    /// The calls that were added to the pair's wait.
+    calls: u32,
+}
+
+impl Turns {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { received_at: now, credit: 0, alternations: Some(0), open: None }
+    }
+
+    pub(super) fn send(&mut self, wait: &Wait, now: Instant) {
+        let follows_pause = now - self.received_at >= MIN_PAUSE;
+        self.alternations = self.alternations.filter(|_| self.open.is_none());
+        if let Some(turn) = &mut self.open {
+            if turn.follows_pause {
+                return turn.repeat(wait, now);
+            }
+            turn.withdraw(wait);
+        }
+        let is_request = follows_pause && self.credit >= MIN_ANSWERED_AFTER_PAUSE
+            || self.alternations >= Some(MIN_ALTERNATIONS);
+        if is_request {
+            wait.begin(now);
+        }
+        let calls = u32::from(is_request);
+        self.open =
+            Some(Turn { began: now, sent_at: now, follows_pause, is_repeated: false, calls });
+    }
+
+    pub(super) fn receive(&mut self, wait: &Wait, now: Instant) {
+        self.received_at = now;
+        // Data that the destination pushes does not answer the other connections.
+        let Some(turn) = self.open.take() else { return };
+        self.alternations = self.alternations.map(|count| count.saturating_add(1));
+        if turn.is_repeated {
+            self.credit = CREDIT_AFTER_UNANSWERED;
+        } else if turn.follows_pause {
+            self.credit = self.credit.saturating_add(1);
+        }
+        wait.respond(if turn.calls > 0 { turn.sent_at } else { now }, now);
+    }
+
+    pub(super) fn end(&mut self, wait: &Wait, now: Instant) {
+        let Some(mut turn) = self.open.take() else { return };
+        // Many protocols announce the close with a last message.
+        if now - turn.began < MIN_WAIT {
+            turn.withdraw(wait);
+        }
+        (0..turn.calls).for_each(|_| wait.abandon(now));
+    }
+}
+
+impl Turn {
+    fn repeat(&mut self, wait: &Wait, now: Instant) {
+        if now - self.sent_at < MIN_WAIT {
+            return;
+        }
+        (self.sent_at, self.is_repeated) = (now, true);
+        if now - self.began > MAX_WAIT {
+            self.withdraw(wait);
+        } else if self.calls > 0 {
+            self.calls += 1;
+            wait.begin(now);
+        }
+    }
+
+    fn withdraw(&mut self, wait: &Wait) {
+        (0..std::mem::take(&mut self.calls)).for_each(|_| wait.withdraw());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_api::mesh::v1::reported_problem::Code;
+
+    use super::*;
+
+    #[test]
+    fn only_messages_like_the_answered_ones_wait() {
+        let (waits, hang) = (Some(Code::CallWaits), Some(Code::CallsHang));
+        // `>` is sent and `<` is received data, `.` is one second, and `x` is the close.
+        for (protocol, repeated, last, expected) in [
+            ("idle pool", ".><", "", None),
+            ("hung pool", ".><", ".>", waits),
+            ("hung busy pool", "><", ">", waits),
+            ("closed pool", ".><", ".>x", None),
+            ("idle HTTP/2", ".><>", "", None),
+            ("idle HTTP/2 after a burst", "><>", "", None),
+            ("hung HTTP/2", ".><>", ".>.>.>", hang),
+            ("logs over TLS", "", ".><.><.>.>.>", None),
+            ("publisher with heartbeats", ".>.><", ".>.>.>", None),
+        ] {
+            let mut now = Instant::now();
+            let (wait, mut turns) = (Wait::new(now, false), Turns::new(now));
+            for event in (repeated.repeat(40) + last).chars() {
+                match event {
+                    '>' => turns.send(&wait, now),
+                    '<' => turns.receive(&wait, now),
+                    'x' => turns.end(&wait, now),
+                    _ => now += Duration::from_secs(1),
+                }
+            }
+            let problem = wait.problem(now + Duration::from_secs(20));
+            assert_eq!(problem.map(|it| it.code()), expected, "{protocol}");
+        }
+    }
+}
