@@ -7,11 +7,11 @@
 //! INVARIANT: every request is decided with the current configuration. Key sets, verified tokens,
 //! token buckets and connections are kept across updates that do not change their settings.
 
-pub(crate) mod ca_expiry;
 pub(crate) mod client_certificate;
 mod connector;
 mod external;
 mod jwt;
+pub(crate) mod key_health;
 mod query;
 mod rate_limit;
 #[cfg(test)]
@@ -105,7 +105,7 @@ struct CompiledChecks {
 
 impl Authorizer {
     pub(crate) fn new(state: Arc<State>, drain: Drain) -> Self {
-        let connector = Connector::new(drain, Arc::clone(&state.trusted_cas));
+        let connector = Connector::new(drain, Arc::clone(&state.key_health));
         Self { state, connector, compiled: Mutex::default() }
     }
 

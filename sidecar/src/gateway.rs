@@ -97,7 +97,7 @@ impl Gateway {
         // Stalled bodies and the configuration need the other half of the memory.
         let capacity =
             Amount { bytes: lictor_copy::memory_limit() / 2, connections: limits.max_connections };
-        let connector = Connector::new(drain.clone(), Arc::clone(&state.trusted_cas));
+        let connector = Connector::new(drain.clone(), Arc::clone(&state.key_health));
         Self {
             environment: Arc::new(Environment {
                 state: Arc::clone(state),

@@ -114,7 +114,7 @@ Exit codes: 0 if nothing is broken, 1 if something is broken, 2 if a check could
             Verdict::Warning => {
                 format!("The agent and the cluster work, but check this first: {text}")
             }
-            Verdict::Unknown => format!("Some checks could not run: {text}"),
+            Verdict::Unknown => format!("Some checks could not confirm health: {text}"),
             Verdict::Broken => format!("Broken: {text}"),
         });
         report.print(&self.format)

@@ -192,13 +192,13 @@ impl ExplainCommand {
         if has_leader {
             Box::pin(hop_facts::gather(config, &mut facts)).await;
             Box::pin(envoy_facts::gather(client, &mut facts)).await;
-            let (report, awaited_cluster, ()) = tokio::join!(
+            let (report, rebuild_wait, ()) = tokio::join!(
                 Box::pin(fetch_report(client)),
-                Box::pin(rebuild::fetch_awaited_cluster(client)),
+                Box::pin(rebuild::fetch_rebuild_wait(client)),
                 Box::pin(evidence::gather(client, &mut facts)),
             );
             facts.replication = report.ok().flatten();
-            facts.awaited_cluster = awaited_cluster;
+            facts.rebuild_wait = rebuild_wait;
         }
         Ok(facts)
     }
@@ -288,7 +288,7 @@ impl ExplainCommand {
             unapplied,
             mtls,
             replication: None,
-            awaited_cluster: None,
+            rebuild_wait: None,
             shown: BTreeMap::new(),
             failures,
             are_sidecars_given: !self.sidecar.is_empty(),

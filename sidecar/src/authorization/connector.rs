@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hyper::rt::Executor;
 use tokio::net::TcpStream;
 
-use super::ca_expiry::TrustedCas;
+use super::key_health::KeyHealth;
 use crate::net::{
     dial::{DialError, DnsCache},
     drain::Drain,
@@ -15,12 +15,12 @@ use crate::net::{
 pub(crate) struct Connector {
     dns: Arc<DnsCache>,
     pub(super) drain: Drain,
-    pub(super) trusted_cas: Arc<TrustedCas>,
+    pub(super) key_health: Arc<KeyHealth>,
 }
 
 impl Connector {
-    pub(crate) fn new(drain: Drain, trusted_cas: Arc<TrustedCas>) -> Self {
-        Self { dns: Arc::default(), drain, trusted_cas }
+    pub(crate) fn new(drain: Drain, key_health: Arc<KeyHealth>) -> Self {
+        Self { dns: Arc::default(), drain, key_health }
     }
 
     /// Connects to a host as it is written in a URL. The caller must apply a timeout.

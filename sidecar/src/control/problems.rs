@@ -19,7 +19,7 @@ const OVERDUE_DIVISOR: u32 = 10;
 pub(crate) fn current(state: &State) -> Vec<ReportedProblem> {
     let mut problems = listener_problems(state);
     problems.extend_from_slice(&state.origin_problems.borrow());
-    problems.extend(state.trusted_cas.check(unix_seconds_now().cast_signed()));
+    problems.extend(state.key_health.check(unix_seconds_now().cast_signed()));
     problems.extend(state.traffic.waiting_calls());
     let errors =
         [state.snapshot.borrow().rejection.clone(), state.upstreams_error.borrow().clone()];

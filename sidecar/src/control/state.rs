@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     access_log::failures::{Failures, ProblemSource},
-    authorization::ca_expiry::TrustedCas,
+    authorization::key_health::KeyHealth,
     control::snapshot::Snapshot,
     net::dial::DnsCache,
     policy::Policy,
@@ -51,7 +51,7 @@ pub(crate) struct State {
     pub(crate) listeners: watch::Sender<Listeners>,
     /// The expiry problems of a terminating gateway's TLS files.
     pub(crate) origin_problems: watch::Sender<Vec<ReportedProblem>>,
-    pub(crate) trusted_cas: Arc<TrustedCas>,
+    pub(crate) key_health: Arc<KeyHealth>,
     /// Recent connection failures, shared by all proxies in this sidecar.
     pub(crate) failures: Arc<Failures>,
     pub(crate) telemetry: Arc<Telemetry>,
@@ -123,7 +123,7 @@ impl State {
             local_upstreams: watch::Sender::new(Arc::new(local_upstreams)),
             listeners: watch::Sender::default(),
             origin_problems: watch::Sender::default(),
-            trusted_cas: Arc::default(),
+            key_health: Arc::default(),
             failures: Arc::default(),
             telemetry: Arc::default(),
             traffic: Arc::default(),

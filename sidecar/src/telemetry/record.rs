@@ -203,7 +203,7 @@ impl RequestRecord {
     /// Records that the response has ended normally.
     pub(crate) fn complete(&mut self) {
         if self.response.awaits_body() {
-            self.response.answer(wait(&self.source, &self.details), self.started);
+            self.response.complete(wait(&self.source, &self.details), self.started);
         }
         self.is_complete = true;
     }

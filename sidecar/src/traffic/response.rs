@@ -2,6 +2,7 @@
 
 use std::{
     mem,
+    sync::atomic::Ordering::Relaxed,
     time::{Duration, Instant},
 };
 
@@ -15,8 +16,8 @@ use super::waits::{MIN_WAIT, Wait};
 /// These bodies may be idle for any time.
 const STREAM_TYPES: [&str; 4] =
     ["application/grpc", "text/event-stream", "application/x-ndjson", "multipart/x-mixed-replace"];
-/// A caller that leaves a body of unknown length after a longer pause has closed an idle stream.
-const MAX_TIMEOUT: Duration = Duration::from_secs(60);
+/// After this many complete bodies of unknown length, the pair's next ones are no idle streams.
+const MIN_COMPLETE_BODIES: u8 = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct ResponseProgress {
@@ -27,6 +28,7 @@ pub(crate) struct ResponseProgress {
     /// Set while the destination, and not a slow caller, delays the body.
     paused_at: Option<Instant>,
     first_paused_at: Option<Instant>,
+    longest_pause: Duration,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +69,14 @@ impl ResponseProgress {
         }
     }
 
+    pub(crate) fn complete(&mut self, wait: Option<&Wait>, began: Instant) {
+        if let Some(wait) = wait.filter(|_| !self.has_length) {
+            wait.complete_bodies
+                .store(wait.complete_bodies.load(Relaxed).saturating_add(1), Relaxed);
+        }
+        self.answer(wait, began);
+    }
+
     pub(crate) fn awaits_body(&self) -> bool {
         matches!(self.phase, Phase::AwaitingBody | Phase::InBody)
     }
@@ -84,6 +94,7 @@ impl ResponseProgress {
             && now - first > MIN_WAIT
         {
             wait.respond(paused_at, now);
+            self.longest_pause = self.longest_pause.max(now - paused_at);
         }
     }
 
@@ -91,7 +102,9 @@ impl ResponseProgress {
         if self.phase == Phase::InBody && self.paused_at.is_none() {
             let now = *self.paused_at.insert(now());
             self.first_paused_at.get_or_insert(now);
-            if self.has_length {
+            let is_stream = self.longest_pause > MIN_WAIT
+                || wait.complete_bodies.load(Relaxed) < MIN_COMPLETE_BODIES;
+            if self.has_length || !is_stream {
                 self.begin(wait, now);
             }
         }
@@ -104,20 +117,20 @@ impl ResponseProgress {
         began: Instant,
         now: Instant,
     ) -> Option<Instant> {
-        let stalled_at = self.paused_at.filter(|it| now - *it > MIN_WAIT);
-        match (self.phase, stalled_at, wait) {
-            (Phase::InBody, None, _) => self.answer(wait, began),
-            (Phase::InBody, Some(at), Some(wait)) if !self.has_length && now - at < MAX_TIMEOUT => {
-                self.begin(wait, at)
-            }
-            _ => {}
+        let stalled_at = self
+            .paused_at
+            .filter(|it| self.is_waiting && now - *it > MIN_WAIT + 2 * self.longest_pause);
+        if self.phase == Phase::InBody && stalled_at.is_none() {
+            self.answer(wait, began);
         }
         if let Some(wait) = wait.filter(|_| self.is_waiting) {
             wait.abandon(now);
         }
         match self.phase {
             Phase::Unanswered | Phase::AwaitingBody => Some(began),
-            Phase::InBody => stalled_at.filter(|_| self.has_length),
+            Phase::InBody => {
+                stalled_at.filter(|_| self.has_length || wait.is_some_and(|it| it.is_hanging(now)))
+            }
             Phase::Answered => None,
         }
     }
@@ -131,6 +144,7 @@ mod tests {
     fn stalled_bodies_hang_but_streams_and_slow_readers_do_not() {
         let (sized, json) = ((CONTENT_LENGTH, "9"), (CONTENT_TYPE, "application/json"));
         // `<` is a part of the body, `?` an empty read, `.` one second, and `x` the caller's leave.
+        // `+` stands for the pair's earlier complete bodies.
         for ((name, value), events, hangs, fails) in [
             (&sized, "?", true, false),
             (&sized, "<?<?", true, false),
@@ -139,7 +153,11 @@ mod tests {
             (&sized, "<?<.", false, false),
             (&sized, "<?.<?.<", false, false),
             (&json, "?.x", true, true),
-            (&json, "<?.x", true, false),
+            (&json, "<?.x", false, false),
+            (&json, "+<?.", true, false),
+            (&json, "+<?....x", true, true),
+            (&json, "+<?.<?....x", false, false),
+            (&sized, "<?..<?.x", false, false),
             (&json, "<?.", false, false),
             (&(CONTENT_TYPE, "text/event-stream"), "?.x", false, false),
         ] {
@@ -156,6 +174,8 @@ mod tests {
                 for event in events.chars() {
                     match event {
                         '<' => response.receive_part(&wait, began, now),
+                        '+' => (0..8)
+                            .for_each(|_| ResponseProgress::default().complete(Some(&wait), began)),
                         '?' => response.pause(&wait, || now),
                         'x' => has_failed = response.end(Some(&wait), began, now).is_some(),
                         _ => now += Duration::from_secs(1),

@@ -3,12 +3,16 @@
 //! The bytes are opaque, and acknowledgements get no response. A message therefore counts as a
 //! request only if the earlier ones like it were answered.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::Ordering::Relaxed,
+    time::{Duration, Instant},
+};
 
 use super::waits::{MIN_WAIT, Wait};
 
 /// A message that follows the peer's data sooner may only acknowledge it.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
+const MIN_DELIVERY_PAUSE: Duration = Duration::from_millis(100);
 /// More than the round trips of a TLS handshake.
 const MIN_ANSWERED_AFTER_PAUSE: i32 = 4;
 const MIN_ALTERNATIONS: u32 = 32;
@@ -24,6 +28,8 @@ pub(super) struct Turns {
     credit: i32,
     /// `None` once the caller has sent twice in a row.
     alternations: Option<u32>,
+    /// Whether a single message has stayed unanswered until the next one, as a MySQL close does.
+    has_unanswered: bool,
     open: Option<Turn>,
 }
 
@@ -34,13 +40,20 @@ struct Turn {
     sent_at: Instant,
     follows_pause: bool,
     is_repeated: bool,
+    is_expecting: bool,
     /// The calls that were added to the pair's wait.
     calls: u32,
 }
 
 impl Turns {
     pub(super) fn new(now: Instant) -> Self {
-        Self { received_at: now, credit: 0, alternations: Some(0), open: None }
+        Self {
+            received_at: now,
+            credit: 0,
+            alternations: Some(0),
+            has_unanswered: false,
+            open: None,
+        }
     }
 
     pub(super) fn send(&mut self, wait: &Wait, now: Instant) {
@@ -48,25 +61,37 @@ impl Turns {
         self.alternations = self.alternations.filter(|_| self.open.is_none());
         if let Some(turn) = &mut self.open {
             if turn.follows_pause {
+                self.has_unanswered |= now - turn.began >= MIN_PAUSE;
                 return turn.repeat(wait, now);
             }
             turn.withdraw(wait);
         }
-        let is_request = follows_pause && self.credit >= MIN_ANSWERED_AFTER_PAUSE
+        let is_expecting = follows_pause && self.credit >= MIN_ANSWERED_AFTER_PAUSE
             || self.alternations >= Some(MIN_ALTERNATIONS);
+        let is_request = is_expecting && !self.has_unanswered;
         if is_request {
             wait.begin(now);
         }
         let calls = u32::from(is_request);
-        self.open =
-            Some(Turn { began: now, sent_at: now, follows_pause, is_repeated: false, calls });
+        self.open = Some(Turn {
+            began: now,
+            sent_at: now,
+            follows_pause,
+            is_repeated: false,
+            is_expecting,
+            calls,
+        });
     }
 
     pub(super) fn receive(&mut self, wait: &Wait, now: Instant) {
         self.received_at = now;
         // Data that the destination pushes does not answer the other connections.
         let Some(turn) = self.open.take() else { return };
-        self.alternations = self.alternations.map(|count| count.saturating_add(1));
+        // A destination that starts, and then sets the pace, delivers messages to a consumer.
+        let is_delivery =
+            !wait.does_caller_start.load(Relaxed) && now - turn.began >= MIN_DELIVERY_PAUSE;
+        self.alternations =
+            self.alternations.map(|count| count.saturating_add(u32::from(!is_delivery)));
         if turn.is_repeated {
             self.credit = CREDIT_AFTER_UNANSWERED;
         } else if turn.follows_pause {
@@ -93,7 +118,7 @@ impl Turn {
         (self.sent_at, self.is_repeated) = (now, true);
         if now - self.began > MAX_WAIT {
             self.withdraw(wait);
-        } else if self.calls > 0 {
+        } else if self.is_expecting {
             self.calls += 1;
             wait.begin(now);
         }
@@ -122,6 +147,7 @@ mod tests {
             ("idle HTTP/2", ".><>", "", None),
             ("idle HTTP/2 after a burst", "><>", "", None),
             ("hung HTTP/2", ".><>", ".>.>.>", hang),
+            ("idle consumer", ".<>", "", None),
             ("logs over TLS", "", ".><.><.>.>.>", None),
             ("publisher with heartbeats", ".>.><", ".>.>.>", None),
         ] {

@@ -8,7 +8,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
@@ -56,6 +56,8 @@ pub(crate) struct Wait {
     pub(super) does_caller_start: AtomicBool,
     /// Whether a TCP caller has closed after waiting for the first response.
     pub(super) has_timeouts: AtomicBool,
+    /// The HTTP bodies without a length that have ended.
+    pub(super) complete_bodies: AtomicU8,
 }
 
 impl Waits {
@@ -96,6 +98,7 @@ impl Wait {
             was_dropped: AtomicBool::new(false),
             does_caller_start: AtomicBool::new(is_http),
             has_timeouts: AtomicBool::new(false),
+            complete_bodies: AtomicU8::new(0),
         }
     }
 
@@ -179,6 +182,10 @@ impl Wait {
         self.clear();
         self.was_dropped.store(false, Relaxed);
         self.is_one_way.store(true, Relaxed);
+    }
+
+    pub(super) fn is_hanging(&self, now: Instant) -> bool {
+        self.problem(now).is_some_and(|it| it.code() == Code::CallsHang)
     }
 
     pub(super) fn problem(&self, now: Instant) -> Option<ReportedProblem> {

@@ -50,6 +50,8 @@ pub enum ProxyProblemCode {
     CertificateUnusable,
     /// The mesh certificate is missing or has expired.
     IdentityUnusable,
+    /// The keys of a JWT provider cannot be loaded.
+    KeySetUnusable,
     /// The proxy passes its health checks but does not respond to the servers.
     Disconnected,
     ConfigNotApplied,
@@ -79,7 +81,7 @@ impl ProxyProblem {
         use ProxyProblemCode as Code;
         const CHECK_CA: &str = "check its token and the servers' CA; its log has the cause";
         const CHECK_APPLICATION: &str = "check whether the called application hangs, unless these \
-                                         calls are long polls or uploads";
+                                         calls are long polls, idle consumers or uploads";
         let (verdict, effect, fix) = match code {
             Code::ListenerClosed => {
                 (Broken, "does not listen", "free the port, or correct the listener")
@@ -88,6 +90,11 @@ impl ProxyProblem {
                 (Broken, "fails TLS handshakes", "correct or renew the certificate")
             }
             Code::IdentityUnusable => (Broken, "has no valid mesh certificate", CHECK_CA),
+            Code::KeySetUnusable => (
+                Broken,
+                "rejects valid JWTs",
+                "check the key server, and the provider's URI and TrustedCA",
+            ),
             Code::Disconnected => (
                 Unknown,
                 "does not respond to the servers, so it may follow old intentions and routes",
@@ -131,6 +138,7 @@ impl From<Code> for ProxyProblemCode {
             Code::CertificateUnusable => Self::CertificateUnusable,
             Code::IdentityUnusable => Self::IdentityUnusable,
             Code::ConfigNotApplied => Self::ConfigNotApplied,
+            Code::KeySetUnusable => Self::KeySetUnusable,
             Code::CallsHang => Self::CallsHang,
             Code::CallWaits => Self::CallWaits,
             Code::CertificateMismatch => Self::CertificateMismatch,

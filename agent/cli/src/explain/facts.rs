@@ -66,8 +66,8 @@ pub(super) struct ExplainFacts {
     pub(super) mtls: MtlsModeSettings,
     /// `None` if the agent is too old, or the request failed.
     pub(super) replication: Option<ReplicationReport>,
-    /// A Kubernetes cluster whose rebuild holds all proxies.
-    pub(super) awaited_cluster: Option<String>,
+    /// The reason why all proxies wait for Kubernetes.
+    pub(super) rebuild_wait: Option<String>,
     /// Sidecar probe results by address.
     pub(super) shown: BTreeMap<String, SidecarProbe>,
     pub(super) failures: Vec<SidecarFailures>,

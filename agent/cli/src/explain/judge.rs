@@ -38,8 +38,8 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     if !findings.is_empty() && facts.destination.endpoints.is_err() {
         return findings;
     }
-    if let Some(cluster) = &facts.awaited_cluster {
-        return vec![rebuild_finding(cluster)];
+    if let Some(reason) = &facts.rebuild_wait {
+        return vec![rebuild_finding(reason)];
     }
     if let Some(finding) = replication_finding(facts) {
         // Without a copy of the entries, the later steps would describe only the defaults.

@@ -2,21 +2,30 @@
 
 use lictor_api::{
     client::Client,
-    types::rebuild::{REBUILD_PATH, RebuildStatus},
+    types::rebuild::{REBUILD_PATH, RebuildRisk, RebuildStatus},
 };
 
 use crate::diagnosis::{Finding, Verdict, fetch};
 
-/// A failed request needs no finding, because the intention check also fails during a rebuild.
-pub(super) async fn fetch_awaited_cluster(client: &Client) -> Option<String> {
+/// Returns the reason why proxies wait. A failed request needs no finding, because the intention
+/// check also fails then.
+pub(super) async fn fetch_rebuild_wait(client: &Client) -> Option<String> {
     let status: RebuildStatus = fetch(client, REBUILD_PATH, &[], "").await.ok()?;
-    status.clusters.into_iter().find_map(|(name, state)| state.holds_all_proxies().then_some(name))
+    if let Some((cluster, _)) = status.clusters.iter().find(|(_, state)| state.holds_all_proxies())
+    {
+        return Some(format!(
+            "the servers are rebuilding their state from Kubernetes cluster {cluster}"
+        ));
+    }
+    let mut risks = status.risks.iter();
+    risks
+        .any(|it| {
+            matches!(it, RebuildRisk::AwaitedCheckpoint { .. } | RebuildRisk::AwaitedFirstSync)
+        })
+        .then(|| "Kubernetes has not confirmed the data of the servers".to_owned())
 }
 
-pub(super) fn rebuild_finding(cluster: &str) -> Finding {
-    let text = format!(
-        "the servers are rebuilding their state from Kubernetes cluster {cluster}; proxies keep \
-         their last configuration"
-    );
+pub(super) fn rebuild_finding(reason: &str) -> Finding {
+    let text = format!("{reason}; proxies keep their last configuration");
     Finding::new(Verdict::Unknown, "rebuild", text, "if this persists, run lictor doctor")
 }

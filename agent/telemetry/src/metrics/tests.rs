@@ -51,6 +51,7 @@ the [example query](../operations/monitoring.md#sidecar-metrics).
 | `lictor_sidecar_listener_bind_failures_total` | | Ports that could not be opened. |
 | `lictor_sidecar_certificate_expiry_timestamp_seconds` | | Expiry of the certificate, as Unix time. |
 | `lictor_sidecar_problems` | `code`, `verdict` | Current [problems of the proxy](../operations/find-errors.md#problems-of-proxies). |
+| `lictor_sidecar_jwks_ca_expiry_timestamp_seconds` | | Earliest expiry of a JWT provider's `TrustedCA`, as Unix time. A file is read at each download. |
 | `lictor_sidecar_listener_certificate_expiry_timestamp_seconds` | | Earliest expiry among a gateway's configured certificates and their chains, as Unix time. Infinite if it has none. |
 | `lictor_sidecar_certificate_requests_total` | `result` | Certificate requests. |
 | `lictor_sidecar_server_connected` | | 1 while the configuration stream is open. |

@@ -20,7 +20,7 @@ use tokio_util::either::Either;
 use url::{Position, Url};
 
 use crate::{
-    authorization::{ca_expiry::CaExpiry, connector::Connector},
+    authorization::{connector::Connector, key_health::ProviderHealth},
     net::{fetch::Failure, http_client},
 };
 
@@ -55,11 +55,11 @@ pub(super) async fn read_small_file(path: &str) -> Result<Vec<u8>, Failure> {
 pub(super) async fn download_key_set(
     remote: &v1::RemoteKeySet,
     connector: &Connector,
-    ca: &CaExpiry,
+    health: &ProviderHealth,
 ) -> Result<Vec<u8>, Failure> {
     let url = Url::parse(&remote.url).map_err(|error| format!("the URL is invalid: {error}"))?;
     let download = async {
-        let connecting = Box::pin(connect_to_key_server(&url, remote, connector, ca));
+        let connecting = Box::pin(connect_to_key_server(&url, remote, connector, health));
         let connect_timeout = millis_or(remote.connect_timeout_ms.into(), DEFAULT_TIMEOUT);
         let stream = within(connect_timeout, connecting).await?;
         let request_timeout = millis_or(remote.request_timeout_ms.into(), DEFAULT_TIMEOUT);
@@ -80,7 +80,7 @@ async fn connect_to_key_server(
     url: &Url,
     remote: &v1::RemoteKeySet,
     connector: &Connector,
-    ca: &CaExpiry,
+    health: &ProviderHealth,
 ) -> Result<KeyServerStream, Failure> {
     let (scheme @ ("http" | "https"), Some(host), Some(port)) =
         (url.scheme(), url.host_str(), url.port_or_known_default())
@@ -90,7 +90,7 @@ async fn connect_to_key_server(
     if scheme == "http" {
         return Ok(Either::Left(connector.connect(host, port).await?));
     }
-    let roots = load_roots(remote.trusted_ca.as_ref(), ca).await?;
+    let roots = load_roots(remote.trusted_ca.as_ref(), health).await?;
     let config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
@@ -101,7 +101,10 @@ async fn connect_to_key_server(
     Ok(Either::Right(TlsConnector::from(Arc::new(config)).connect(name, stream).await?))
 }
 
-async fn load_roots(trusted_ca: Option<&TrustedCa>, ca: &CaExpiry) -> Result<Roots, Failure> {
+async fn load_roots(
+    trusted_ca: Option<&TrustedCa>,
+    health: &ProviderHealth,
+) -> Result<Roots, Failure> {
     let mut roots = Roots::empty();
     let pem = match trusted_ca {
         Some(TrustedCa::CaPem(pem)) => pem.clone().into_bytes(),
@@ -120,7 +123,7 @@ async fn load_roots(trusted_ca: Option<&TrustedCa>, ca: &CaExpiry) -> Result<Roo
             return Ok(roots);
         }
     };
-    ca.record(&pem);
+    health.record_ca(&pem);
     for certificate in CertificateDer::pem_slice_iter(&pem) {
         roots.add(certificate.map_err(|_| "the provider's TrustedCA is not valid PEM")?)?;
     }

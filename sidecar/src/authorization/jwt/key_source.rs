@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 
 use lictor_api::{
     error::chain,
-    mesh::v1::{self, jwt_provider::Keys},
+    mesh::v1::{self, jwt_provider::Keys, remote_key_set::TrustedCa},
 };
 use lictor_jwt::{KeySet, KeySetError, Profile};
 use lictor_runtime::Backoff;
@@ -21,7 +21,7 @@ use tokio::{
 
 use super::download::{download_key_set, millis_or, read_small_file};
 use crate::{
-    authorization::{ca_expiry::CaExpiry, connector::Connector},
+    authorization::{connector::Connector, key_health::ProviderHealth},
     net::fetch::Failure,
 };
 
@@ -41,7 +41,7 @@ pub(super) struct KeySource {
     provider: String,
     origin: Option<Keys>,
     connector: Connector,
-    ca: Arc<CaExpiry>,
+    health: Arc<ProviderHealth>,
     status: watch::Sender<LoadStatus>,
 }
 
@@ -72,7 +72,7 @@ impl KeySource {
             provider: settings.name.clone(),
             origin: settings.keys.clone(),
             connector: connector.clone(),
-            ca: connector.trusted_cas.track(&settings.name),
+            health: connector.key_health.track(&settings.name),
             status: watch::Sender::new(LoadStatus {
                 keys: None,
                 empty_since: None,
@@ -90,6 +90,10 @@ impl KeySource {
             None => {
                 source.record_attempt(Err("no key set is configured".into()), Duration::ZERO);
             }
+            Some(Keys::RemoteKeySet(v1::RemoteKeySet {
+                trusted_ca: Some(TrustedCa::CaPem(pem)),
+                ..
+            })) => source.health.record_ca(pem.as_bytes()),
             Some(Keys::KeySetFile(_) | Keys::RemoteKeySet(_)) => {}
         }
         Arc::new(source)
@@ -164,7 +168,7 @@ impl KeySource {
         let max_pause = millis_or(remote.retry_max_interval_ms.into(), first_pause * 10);
         let mut backoff = Backoff::new(first_pause, max_pause);
         for retries_left in (0..=remote.max_retries).rev() {
-            let document = download_key_set(remote, &self.connector, &self.ca).await;
+            let document = download_key_set(remote, &self.connector, &self.health).await;
             let is_loaded = self.record_attempt(document, lifetime.min(MAX_CACHE_DURATION));
             // If this task holds the only reference, the provider was removed or changed.
             if is_loaded || retries_left == 0 || Arc::strong_count(self) == 1 {
@@ -215,6 +219,8 @@ impl KeySource {
                 status.next_load_at = now + status.backoff.next_pause();
             }
         });
+        let status = self.status.borrow();
+        self.health.record_load(status.error.clone().filter(|_| status.usable_keys().is_none()));
         is_valid
     }
 }

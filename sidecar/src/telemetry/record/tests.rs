@@ -78,7 +78,8 @@ fn traffic_counters_treat_only_server_and_mesh_failures_as_errors() {
         (200, grpc("14"), Class::Ok, "grpc_14"),
         (403, from_sidecar("denied"), Class::Ok, "denied"),
         (200, none.clone(), Class::UpstreamReset, "upstream_reset"),
-        (200, none.clone(), Class::Reset, ""),
+        (200, none.clone(), Class::Reset, "abandoned"),
+        (200, one_header("content-type", "text/event-stream"), Class::Reset, ""),
         (500, none.clone(), Class::Reset, "http_500"),
         (200, grpc("14"), Class::Reset, ""),
     ] {

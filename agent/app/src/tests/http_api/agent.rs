@@ -177,6 +177,7 @@ async fn agent_self_endpoint_has_fields_that_clients_use() {
         "Operator": null, "Authority": null, "Vault": null, "Namesakes": [], "JoinCauses": {},
         "LacksIntermediate": false,
         "OverdueCertificate": null,
+        "OverdueExternalCertificates": {},
     });
     assert_eq!(*diagnosis, expected);
     let members = agent.get("/v1/agent/members").await.json();

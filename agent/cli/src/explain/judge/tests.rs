@@ -94,7 +94,7 @@ fn healthy_facts() -> ExplainFacts {
         unapplied: Vec::new(),
         mtls: MtlsModeSettings::default(),
         replication: None,
-        awaited_cluster: None,
+        rebuild_wait: None,
         shown: BTreeMap::from([(DB.to_owned(), SidecarProbe::Certificate(certificate))]),
         failures: Vec::new(),
         are_sidecars_given: false,
