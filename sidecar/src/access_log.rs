@@ -98,6 +98,8 @@ impl Record {
     /// Must be polled in the same task as the copy, and after it. It checks for new bytes whenever
     /// that task wakes, so an idle connection needs only the idle timer.
     pub(crate) async fn track_until_idle(&self, limit: Duration) -> Outcome {
+        // An open connection can outlive its service, whose series must not expire yet.
+        let _series = metrics::ServiceCounters::of(&self.service);
         while timeout(limit, poll_fn(|_| self.poll_new_bytes())).await.is_ok() {
             let keep_observing = poll_fn(|_| {
                 self.observe_bytes();

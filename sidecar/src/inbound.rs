@@ -51,6 +51,7 @@ use crate::{
     authorization::{Authorizer, Caller},
     config::Limits,
     control::state::{State, wait_until_set},
+    metrics::SeriesLease,
     net::{
         count::{ConnectionCounter, ConnectionGuard},
         drain::Drain,
@@ -90,6 +91,7 @@ pub(crate) struct Inbound {
     requests: Arc<RequestLimiter>,
     /// The metrics of the inbound requests, and the service name in their labels.
     request_metrics: Mutex<Option<(String, Arc<RouteMetrics>)>>,
+    series: SeriesLease,
 }
 
 /// An inbound connection whose client has been authenticated. It is always boxed, because an async
@@ -152,6 +154,7 @@ impl Inbound {
             authorizer: Arc::new(Authorizer::new(Arc::clone(&state), drain.clone())),
             requests: RequestLimiter::new(),
             request_metrics: Mutex::default(),
+            series: SeriesLease::default(),
             open: ConnectionCounter::new(),
             group: Group::unique(),
             state,
@@ -240,6 +243,7 @@ impl Inbound {
     fn open_log_record(&self, from: SocketAddr) -> Record {
         let snapshot = self.state.snapshot.borrow();
         let service = snapshot.proxy.as_ref().map_or("", |proxy| proxy.service.as_str());
+        self.series.hold(service);
         Record::open(Side::Inbound, service, from)
     }
 

@@ -3,20 +3,22 @@
 //!
 //! All labels have a bounded set of values: the side, the configured services and their namespaces,
 //! the result class and the startup step. Connections are counted when they open and close, and
-//! their bytes every few seconds. The copy loop itself updates no metric. Without
-//! [`Metrics::install`] or an embedder's recorder, these functions do nothing.
+//! their bytes every few seconds. The copy loop itself updates no metric. The series of a service
+//! expire once it is neither configured nor connected.
 
 mod application;
 pub mod exposition;
+mod registry;
 pub(crate) mod requests;
+mod services;
 
 use std::{
     borrow::Cow,
-    sync::OnceLock,
+    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use ::metrics::{Label, Unit, counter, describe_counter, describe_gauge, gauge};
+use ::metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use http::Uri;
 use lictor_api::{
     mesh::v1::{ReportedProblem, reported_problem::Code},
@@ -28,6 +30,7 @@ use lictor_api::{
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 use serde_json::json;
 
+pub(crate) use self::services::{SeriesLease, ServiceCounters};
 use crate::outcome::{Class, Side};
 
 const CONNECTIONS_OPENED: &str = "lictor_sidecar_connections_opened_total";
@@ -112,6 +115,7 @@ impl Metrics {
         gauge!(STALLED_BYTES).set(lictor_copy::stalled_bytes() as f64);
         self.handle.run_upkeep();
         let mut page = self.handle.render();
+        services::append_service_metrics(&mut page);
         requests::append_request_metrics(&mut page);
         if let Some(theirs) = theirs {
             application::append(&mut page, &theirs);
@@ -122,18 +126,8 @@ impl Metrics {
 
 fn describe_metrics() {
     describe_counter!(CONNECTIONS_OPENED, "Connections accepted, by side");
-    describe_counter!(
-        CONNECTIONS_CLOSED,
-        "Connections closed, by side, destination service and result"
-    );
     describe_gauge!(CONNECTIONS_OPEN, "Connections open now, by side");
     describe_gauge!(STALLED_BYTES, Unit::Bytes, "Estimated memory held by stalled connections");
-    describe_counter!(SENT_BYTES, Unit::Bytes, "Bytes from the client to the service");
-    describe_counter!(RECEIVED_BYTES, Unit::Bytes, "Bytes from the service to the client");
-    describe_counter!(
-        ENDPOINT_FAILURES,
-        "Endpoints ejected after connection failures or HTTP server errors, by service"
-    );
     describe_counter!(DROPPED_SPANS, "Trace spans that did not reach the collector");
     describe_counter!(BIND_FAILURES, "Listeners that could not be opened");
     describe_gauge!(CERTIFICATE_EXPIRY, "Expiry of the current certificate, as Unix time");
@@ -176,14 +170,20 @@ fn service_namespace(service: &str) -> Option<Cow<'_, str>> {
     is_qualified.then(|| fold(namespace))
 }
 
-fn service_labels(side: Option<Side>, service: &str, result: Option<Class>) -> Vec<Label> {
-    let mut labels = Vec::with_capacity(4);
-    labels.extend(side.map(|side| Label::new("side", side.as_str())));
-    labels.push(Label::new("service", service.to_owned()));
-    labels
-        .extend(service_namespace(service).map(|it| Label::new(NAMESPACE_LABEL, it.into_owned())));
-    labels.extend(result.map(|class| Label::new("result", class.as_str())));
-    labels
+/// Returns the labels of `service` in Prometheus's syntax.
+fn service_labels(service: &str) -> String {
+    let namespace = service_namespace(service)
+        .map(|namespace| format!(r#",{NAMESPACE_LABEL}="{}""#, escape_label(&namespace)))
+        .unwrap_or_default();
+    format!(r#"service="{}"{namespace}"#, escape_label(service))
+}
+
+fn escape_label(value: &str) -> String {
+    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(crate) fn connection_opened(side: Side) {
@@ -193,17 +193,18 @@ pub(crate) fn connection_opened(side: Side) {
 
 pub(crate) fn connection_closed(side: Side, service: &str, class: Class) {
     gauge!(CONNECTIONS_OPEN, "side" => side.as_str()).decrement(1.0);
-    counter!(CONNECTIONS_CLOSED, service_labels(Some(side), service, Some(class))).increment(1);
+    ServiceCounters::of(service).add(CONNECTIONS_CLOSED, Some(side), Some(class), 1);
 }
 
 /// Adds newly copied bytes of a connection to the sent and received byte counters.
 pub(crate) fn add_copied_bytes(side: Side, service: &str, sent: u64, received: u64) {
-    counter!(SENT_BYTES, service_labels(Some(side), service, None)).increment(sent);
-    counter!(RECEIVED_BYTES, service_labels(Some(side), service, None)).increment(received);
+    let counters = ServiceCounters::of(service);
+    counters.add(SENT_BYTES, Some(side), None, sent);
+    counters.add(RECEIVED_BYTES, Some(side), None, received);
 }
 
 pub(crate) fn endpoint_failed(service: &str) {
-    counter!(ENDPOINT_FAILURES, service_labels(None, service, None)).increment(1);
+    ServiceCounters::of(service).add(ENDPOINT_FAILURES, None, None, 1);
 }
 
 pub(crate) fn spans_dropped(count: usize) {

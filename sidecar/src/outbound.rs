@@ -123,7 +123,7 @@ impl Outbound {
         find_router: impl FnOnce() -> FindRouter,
     ) {
         let Accepted { mut stream, peer, slot } = accepted;
-        let mut record = Record::open(Side::Outbound, self.cluster.service(), peer);
+        let mut record = Record::open(Side::Outbound, self.cluster.service_label(), peer);
         record.is_pending_call =
             !matches!(destination, Destination::Outside(_) | Destination::NotRedirected);
         let outcome = if slot.is_some() {
@@ -190,7 +190,7 @@ impl Outbound {
                 return Outcome::because(Class::NotReady, "no endpoints known yet");
             }
             // The catalog name arrives with the endpoints.
-            record.service = self.cluster.service();
+            record.service = self.cluster.service_label();
         }
         let router = self.router().filter(|_| is_routed);
         // For HTTP, an upstream's own limit applies to the connections to its instances.

@@ -35,6 +35,8 @@ use proxy::Proxies;
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent verifications, to avoid overloading the API server.
 const MAX_LOGINS: usize = 24;
+/// Maximum number of auth methods with cached keys. A full cache is cleared.
+const MAX_CACHED_METHODS: usize = 1024;
 
 /// Error returned when a login fails.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -195,6 +197,9 @@ impl Logins {
         match all.get(&method.name) {
             Some((index, keys)) if *index == method.modify_index => keys.clone(),
             _ => {
+                if all.len() >= MAX_CACHED_METHODS {
+                    all.clear();
+                }
                 let keys = Arc::new(Keys::default());
                 all.insert(method.name.clone(), (method.modify_index, keys.clone()));
                 keys

@@ -8,7 +8,7 @@ use std::{
     collections::BTreeMap,
     fmt::{self, Write as _},
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -16,7 +16,7 @@ use std::{
 
 use http::StatusCode;
 
-use super::{NAMESPACE_LABEL, service_namespace};
+use super::{escape_label, lock, registry, service_labels};
 use crate::{
     outcome::{Class, Side},
     traffic::SeriesHint,
@@ -30,8 +30,6 @@ const DURATION: &str = "lictor_sidecar_request_duration_seconds";
 /// Maximum number of combinations of route and target with their own series. Further combinations
 /// share one set of series per side and service.
 const MAX_ROUTES: usize = 500;
-/// How long the series of a removed route remain, so that a slow scraper sees their final values.
-const REMOVED_ROUTE_RETENTION: Duration = Duration::from_secs(15 * 60);
 /// The values of the `code` label, indexed by the first digit of the status.
 const CODE_LABELS: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
 /// The highest status code that gRPC defines.
@@ -80,14 +78,9 @@ impl RouteMetrics {
 
     /// Returns this route's side and service with `route` and `target`, in Prometheus's syntax.
     fn format_labels(&self, route: &str, target: &str) -> String {
-        let [service, route, target] = [&*self.service, route, target]
-            .map(|value| value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
-        let side = self.side.as_str();
-        // A namespace is a DNS label, so it needs no escaping.
-        let namespace = service_namespace(&self.service)
-            .map(|namespace| format!(r#",{NAMESPACE_LABEL}="{namespace}""#))
-            .unwrap_or_default();
-        format!(r#"side="{side}",service="{service}"{namespace},route="{route}",target="{target}""#)
+        let [route, target] = [route, target].map(escape_label);
+        let (side, service) = (self.side.as_str(), service_labels(&self.service));
+        format!(r#"side="{side}",{service},route="{route}",target="{target}""#)
     }
 }
 
@@ -174,40 +167,15 @@ fn nonzero_counts(counters: &[AtomicU64]) -> impl Iterator<Item = (usize, u64)> 
 }
 
 /// The counters of all routes that have had a request, keyed by their formatted labels.
-struct Registry(Mutex<BTreeMap<Arc<str>, RegistryEntry>>);
-
-#[derive(Default)]
-struct RegistryEntry {
-    counters: Arc<Counters>,
-    /// The time of the first scrape that found no [`RouteMetrics`] using the counters.
-    unused_since: Option<Instant>,
-}
+type Registry = registry::Registry<Counters>;
 
 impl Registry {
-    const fn new() -> Self {
-        Self(Mutex::new(BTreeMap::new()))
-    }
-
     fn counters_for(&self, metrics: &RouteMetrics) -> Arc<Counters> {
         let mut labels = metrics.format_labels(&metrics.route, &metrics.target);
-        let mut entries = lock(&self.0);
-        if entries.len() >= MAX_ROUTES && !entries.contains_key(labels.as_str()) {
+        if !self.has_room_for(&labels, MAX_ROUTES) {
             labels = metrics.format_labels("other", "other");
         }
-        let entry = entries.entry(labels.into()).or_default();
-        entry.unused_since = None;
-        Arc::clone(&entry.counters)
-    }
-
-    /// Drops the expired counters of removed routes, and returns the rest.
-    fn snapshot(&self, now: Instant) -> Vec<(Arc<str>, Arc<Counters>)> {
-        let mut entries = lock(&self.0);
-        entries.retain(|_, entry| {
-            Arc::strong_count(&entry.counters) > 1
-                || now.duration_since(*entry.unused_since.get_or_insert(now))
-                    < REMOVED_ROUTE_RETENTION
-        });
-        entries.iter().map(|(labels, it)| (Arc::clone(labels), Arc::clone(&it.counters))).collect()
+        self.counters(&labels, Instant::now())
     }
 
     /// Formats the counters without holding the lock, which a route's first request needs.
@@ -241,10 +209,6 @@ impl Registry {
         }
         Ok(())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ impl Outbound {
         &self,
         record: &mut Record,
     ) -> Result<(EstablishedStream, ConnectionGuard<'_>), Outcome> {
-        (record.service, record.is_pending_call) = (self.cluster.service(), true);
+        (record.service, record.is_pending_call) = (self.cluster.service_label(), true);
         let counted = self
             .admit_connection(self.cluster.max_connections())
             .inspect_err(|refused| self.count_connection(record, None, refused.class))?;

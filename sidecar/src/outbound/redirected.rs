@@ -164,7 +164,7 @@ impl Redirected {
 }
 
 fn refuse(upstream: &Outbound, accepted: Accepted, to: SocketAddr, outcome: &Outcome) {
-    let mut record = Record::open(Side::Outbound, upstream.cluster.service(), accepted.peer);
+    let mut record = Record::open(Side::Outbound, upstream.cluster.service_label(), accepted.peer);
     record.dst_addr = Some(to);
     upstream.close_connection(accepted.stream, record, outcome);
 }

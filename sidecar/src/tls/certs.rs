@@ -28,6 +28,9 @@ use super::{
     verify::{ExactSpiffeIdVerifier, TrustDomainClientVerifier, verify_chain},
 };
 
+/// Maximum number of cached client configurations. A full cache is cleared.
+const MAX_CACHED_CLIENTS: usize = 1024;
+
 /// Holds the sidecar's current certificate and trusted roots, and publishes the TLS configurations
 /// that are built from them.
 #[derive(Debug)]
@@ -161,6 +164,9 @@ impl Identity {
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(client) = clients.get(expected) {
             return Arc::clone(client);
+        }
+        if clients.len() >= MAX_CACHED_CLIENTS {
+            clients.clear();
         }
         let client = Arc::new(self.new_client(expected));
         clients.insert(expected.clone(), Arc::clone(&client));

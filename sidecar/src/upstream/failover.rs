@@ -280,7 +280,7 @@ impl<'a> Failover<'a> {
             return;
         }
         let Some(pause) = attempt.failed(Instant::now()) else { return };
-        let (service, instance) = (self.cluster.service(), &attempt.instance);
+        let (service, instance) = (self.cluster.service_label(), &attempt.instance);
         tracing::warn!(
             dst.service = %service,
             dst.addr = %format_args!("{}:{}", instance.host, instance.port),

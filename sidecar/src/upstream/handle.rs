@@ -32,6 +32,7 @@ pub(crate) struct ClusterHandle {
     pub(super) tasks: Tasks,
     /// The Unix time at which a failover was last recorded.
     last_failover_seconds: AtomicU64,
+    series: metrics::SeriesLease,
     /// The upstream's current instances, or `None` until the servers have sent them.
     pub(super) current: watch::Sender<Option<Arc<Cluster>>>,
 }
@@ -39,7 +40,8 @@ pub(crate) struct ClusterHandle {
 impl ClusterHandle {
     pub(crate) fn new(service: &str, state: Arc<State>, limits: Limits, tasks: Tasks) -> Self {
         let (initial_name, (last_failover_seconds, current)) = (service.to_owned(), <_>::default());
-        Self { initial_name, state, limits, tasks, last_failover_seconds, current }
+        let series = metrics::SeriesLease::default();
+        Self { initial_name, state, limits, tasks, last_failover_seconds, series, current }
     }
 
     /// Returns a handle without endpoints for another cluster of the same proxy.
@@ -51,6 +53,13 @@ impl ClusterHandle {
     pub(crate) fn service(&self) -> String {
         let cluster = self.current.borrow();
         cluster.as_ref().map_or(&self.initial_name, |cluster| &cluster.target.service).clone()
+    }
+
+    /// Like [`Self::service`], but also keeps the service's metric series while this handle exists.
+    pub(crate) fn service_label(&self) -> String {
+        let service = self.service();
+        self.series.hold(&service);
+        service
     }
 
     /// Replaces the endpoints. Open connections are not affected.
@@ -190,7 +199,7 @@ impl ClusterHandle {
         });
         let Some(pause) = pause else { return };
         let Instance { host, port, .. } = &*attempt.instance;
-        let service = self.service();
+        let service = self.service_label();
         tracing::warn!(
             dst.service = %service,
             dst.addr = %format_args!("{host}:{port}"),

@@ -65,6 +65,16 @@ impl CompileCache {
         }
     }
 
+    /// Evicts the results that no proxy has requested since the previous call.
+    pub fn evict_unused(&self) {
+        self.chains.evict_unused();
+        self.targets.evict_unused();
+        self.upstreams.evict_unused();
+        self.service_ports.evict_unused();
+        self.scopes.evict_unused();
+        self.encoded_routes.evict_unused();
+    }
+
     pub(crate) fn hash(&self, value: impl Hash) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.seed, value).hash(&mut hasher);

@@ -8,7 +8,10 @@
 use std::{
     convert::Infallible,
     hash::{Hash, Hasher},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use quick_cache::{
@@ -33,6 +36,8 @@ pub(super) struct Memo<K, I, V> {
 struct Slot<I, V> {
     /// The most recently used result comes first.
     versions: Arc<Mutex<Vec<Computed<I, V>>>>,
+    /// Whether a lookup has occurred since the last [`Memo::evict_unused`].
+    is_used: Arc<AtomicBool>,
     bytes: usize,
 }
 
@@ -76,8 +81,15 @@ impl<K: Hash + Eq + Clone, I, V: Clone> Memo<K, I, V> {
         is_current: impl Fn(&C, &mut I, &V) -> bool,
         compute: impl FnOnce(C) -> Computed<I, V>,
     ) -> V {
-        let empty = || Ok::<_, Infallible>(Slot { versions: Arc::default(), bytes: 0 });
+        let empty = || {
+            Ok::<_, Infallible>(Slot {
+                versions: Arc::default(),
+                is_used: Arc::default(),
+                bytes: 0,
+            })
+        };
         let Ok(slot) = self.slots.get_or_insert_with(&key, empty);
+        slot.is_used.store(true, Relaxed);
         // A panic in `compute` leaves the list unchanged.
         let mut versions = slot.versions.lock().unwrap_or_else(PoisonError::into_inner);
         match versions.iter_mut().position(|it| is_current(&context, &mut it.inputs, &it.value)) {
@@ -88,16 +100,21 @@ impl<K: Hash + Eq + Clone, I, V: Clone> Memo<K, I, V> {
                 versions.reserve_exact(1);
                 versions.insert(0, computed);
                 let bytes = versions.iter().map(|it| it.bytes + OVERHEAD_BYTES).sum();
-                self.slots.insert(key, Slot { versions: slot.versions.clone(), bytes });
+                self.slots.insert(key, Slot { bytes, ..slot.clone() });
             }
         }
         versions[0].value.clone()
+    }
+
+    /// Evicts the keys that have had no lookup since the previous call.
+    pub(super) fn evict_unused(&self) {
+        self.slots.retain(|_, slot| slot.is_used.swap(false, Relaxed));
     }
 }
 
 impl<I, V> Clone for Slot<I, V> {
     fn clone(&self) -> Self {
-        Self { versions: self.versions.clone(), bytes: self.bytes }
+        Self { versions: self.versions.clone(), is_used: self.is_used.clone(), bytes: self.bytes }
     }
 }
 
@@ -154,6 +171,18 @@ mod tests {
             assert_eq!(value, version * 10);
         }
         assert_eq!(computed, [1, 2, 3, 4, 2]);
+    }
+
+    #[test]
+    fn evicts_only_unused_keys() {
+        let memo = Memo::with_capacity(1 << 20);
+        let get = |key: &'static str, value: u8| memo.get(key, (), || (value, 0));
+        get("used", 1);
+        get("deleted", 1);
+        memo.evict_unused();
+        get("used", 2);
+        memo.evict_unused();
+        assert_eq!([get("used", 3), get("deleted", 3)], [1, 3]);
     }
 
     #[test]

@@ -39,6 +39,9 @@ port 20200. `side` is `inbound` for connections from the mesh, `outbound` for th
 lowercase text after the last dot. Unqualified names and prepared queries have no such label. See
 the [example query](../operations/monitoring.md#sidecar-metrics).
 
+The series of a service disappear 15 minutes after it has left the configuration of the proxy and
+its last connection has closed.
+
 | Name | Labels | Meaning |
 |---|---|---|
 | `lictor_sidecar_connections_opened_total` | `side` | Connections that were accepted. |

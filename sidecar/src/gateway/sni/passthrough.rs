@@ -115,7 +115,8 @@ impl Passthrough {
 
     /// Forwards a connection whose ClientHello is still in its socket, and records the outcome.
     pub(super) async fn serve(&self, backend: &Backend, mut accepted: Accepted) {
-        let mut record = Record::open(Side::Outbound, backend.cluster.service(), accepted.peer);
+        let mut record =
+            Record::open(Side::Outbound, backend.cluster.service_label(), accepted.peer);
         let client = &mut accepted.stream;
         // With zero linger, dropping the socket after an error sends a reset instead of a clean close.
         drop(client.set_zero_linger());

@@ -1,5 +1,5 @@
 use super::*;
-use crate::metrics::exposition;
+use crate::metrics::{exposition, registry::RETENTION};
 
 const SUCCESS: RequestSample = RequestSample {
     status: Some(StatusCode::OK),
@@ -87,7 +87,7 @@ fn only_series_of_removed_routes_expire() {
     route_counters(&registry, "restored");
     assert_eq!(registry.snapshot(start).len(), 3);
     route_counters(&registry, "restored");
-    let page = render_page(&registry, start + REMOVED_ROUTE_RETENTION);
+    let page = render_page(&registry, start + RETENTION);
     let is_listed = ["configured", "removed", "restored"].map(|route| page.contains(route));
     assert_eq!(is_listed, [true, false, true]);
 }

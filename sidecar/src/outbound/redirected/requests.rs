@@ -54,7 +54,7 @@ impl Redirected {
         is_proxy_client: bool,
     ) {
         let Accepted { mut stream, peer, slot: _slot } = accepted;
-        let mut record = Record::open(Side::Outbound, upstream.cluster.service(), peer);
+        let mut record = Record::open(Side::Outbound, upstream.cluster.service_label(), peer);
         (record.dst_addr, record.is_pending_call) = (Some(to), false);
         let handler = Arc::new(HostRequests {
             redirected: self,

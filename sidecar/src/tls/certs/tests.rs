@@ -43,3 +43,21 @@ async fn negotiates_post_quantum_without_extra_round_trip() {
         assert_eq!((group, tls.handshake_kind()), (Some(expected), Some(HandshakeKind::Full)));
     }
 }
+
+#[test]
+fn client_cache_is_bounded() {
+    let id = |number: usize| SpiffeId::service("td.consul", "dc1", &format!("web-{number}"));
+    let mut params = CertificateParams::default();
+    params.subject_alt_names = vec![SanType::URI(id(0).to_string().try_into().unwrap())];
+    let key = KeyPair::generate().unwrap();
+    let certificate = params.self_signed(&key).unwrap().der().clone();
+    let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
+    let certs = Certs::new(false);
+    certs.set_roots(Arc::new(Roots::from_der("td.consul", vec![certificate.to_vec()]).unwrap()));
+    certs.set_leaf(Leaf::from_der(vec![certificate], key).unwrap());
+    let identity = certs.current().borrow().clone().unwrap();
+    for number in 0..=MAX_CACHED_CLIENTS {
+        identity.client(&id(number));
+    }
+    assert!(identity.clients.lock().unwrap().len() <= MAX_CACHED_CLIENTS);
+}
