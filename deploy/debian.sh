@@ -15,7 +15,7 @@ root=$work/root
 cd "$(dirname "$0")/.."
 
 ln -s lictor "$root/usr/bin/consul"
-install -D -m 644 deploy/systemd/consul{,-sidecar@}.service -t "$root/lib/systemd/system"
+install -D -m 644 deploy/systemd/consul{,-sidecar@,-gateway@}.service -t "$root/lib/systemd/system"
 ln -s consul.service "$root/lib/systemd/system/lictor.service"
 install -D -m 644 deploy/systemd/sysusers.conf "$root/usr/lib/sysusers.d/consul.conf"
 install -D -m 644 LICENSE "$root/usr/share/doc/lictor/copyright"

@@ -59,7 +59,7 @@ pub fn main(args: &[String]) -> ExitCode {
         }
     };
     if args.get(1).is_some_and(|subcommand| subcommand == agent::AgentCommand::PATH) {
-        agent::clear_ambient_capabilities();
+        agent::prepare_main_thread();
     }
     lictor_cli::run(&args, &all_commands())
 }

@@ -37,5 +37,6 @@ mod settings;
 mod startup_check;
 mod tutorials;
 mod upgrade;
+mod upgrade_in_place;
 mod workload;
 mod world;

@@ -235,6 +235,23 @@ impl Machine {
         self.wait_for_http();
     }
 
+    /// Replaces the agent in place with the installed binary, and waits until the new agent serves.
+    pub fn upgrade(&mut self) {
+        // The banner is printed at every log level, shortly after the HTTP API starts.
+        let banners = |machine: &Self| machine.log().matches("Log data will now stream").count();
+        let before = within(STARTUP_TIMEOUT, "the agent's banner", || {
+            Some(banners(self)).filter(|count| *count > 0)
+        });
+        let start = self.log().len();
+        self.signal(Signal::SIGUSR2);
+        within(STARTUP_TIMEOUT, "the upgraded agent", || {
+            let has_started = banners(self) > before;
+            let log = self.log().split_off(start).to_lowercase();
+            assert!(self.is_running() && !log.contains("upgrade failed"), "{}:\n{log}", self.name);
+            has_started.then_some(())
+        });
+    }
+
     /// Waits until the agent's HTTP API responds. Panics on timeout or if the agent exits.
     pub fn wait_for_http(&mut self) {
         let name = self.name.clone();

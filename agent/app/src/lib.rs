@@ -13,6 +13,7 @@ mod catalog_writer;
 mod config_entries;
 mod config_files;
 mod file_limit;
+mod handover;
 mod last_seen;
 mod listeners;
 mod metrics;
@@ -23,6 +24,7 @@ mod start;
 mod tasks;
 pub mod watch;
 
+pub use handover::Handover;
 pub use listeners::ListenError;
 pub use running::{Failure, Running};
 pub use start::{StartError, validate};

@@ -17,8 +17,10 @@ use lictor_transport::{
     dial::guard::{Own, Protocol},
     tls::TlsConfig,
 };
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{SockAddr, SockRef, TcpKeepalive, Type};
 use tokio::net::{TcpListener, UnixListener, UnixSocket, UnixStream};
+
+use super::handover::Handover;
 
 const UNIX_BACKLOG: u32 = 1024;
 /// Length of a TCP listener's accept queue. Thousands of sidecars connect at once when another
@@ -60,8 +62,12 @@ fn describe_bind_error(error: &io::Error) -> String {
 }
 
 /// Binds the UDP and TCP sockets for DNS.
-pub(super) fn bind_dns(listen: &Listen) -> Result<lictor_dns::Listeners, ListenError> {
-    lictor_dns::Listeners::bind(&listen.dns).map_err(|error| {
+pub(super) fn bind_dns(
+    listen: &Listen,
+    handover: &Handover,
+) -> Result<lictor_dns::Listeners, ListenError> {
+    let inherited = |address: SocketAddr, kind| handover.socket(&address.into(), kind);
+    lictor_dns::Listeners::bind_or_inherit(&listen.dns, inherited).map_err(|error| {
         let lictor_dns::BindError { protocol, address, source } = error;
         ListenError::Address { protocol, address, cause: source }
     })
@@ -71,16 +77,21 @@ pub(super) fn bind_dns(listen: &Listen) -> Result<lictor_dns::Listeners, ListenE
 pub(super) async fn bind_http(
     listen: &Listen,
     tls: &TlsConfig,
+    handover: &Handover,
 ) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
     for address in &listen.http {
-        listeners.push(Listener::Tcp(bind_tcp("HTTP", *address).await?));
+        listeners.push(Listener::Tcp(open_tcp("HTTP", *address, handover).await?));
     }
     for address in &listen.https {
-        listeners.push(Listener::Tls(bind_tcp("HTTPS", *address).await?, tls.clone()));
+        listeners.push(Listener::Tls(open_tcp("HTTPS", *address, handover).await?, tls.clone()));
     }
     for path in &listen.http_unix {
-        let bound = bind_unix_socket(path).await;
+        let inherited = SockAddr::unix(path).ok().and_then(|it| handover.socket(&it, Type::STREAM));
+        let bound = match inherited {
+            Some(socket) => UnixListener::from_std(socket.into()),
+            None => bind_unix_socket(path).await,
+        };
         let failed = |cause| ListenError::Unix { path: path.clone(), cause };
         listeners.push(Listener::Unix(bound.map_err(failed)?));
     }
@@ -91,13 +102,14 @@ pub(super) async fn bind_http(
 pub(super) async fn bind_grpc(
     listen: &Listen,
     tls: &TlsConfig,
+    handover: &Handover,
 ) -> Result<Vec<Listener>, ListenError> {
     let mut listeners = Vec::new();
     for address in &listen.grpc {
-        listeners.push(Listener::Tcp(bind_tcp("gRPC", *address).await?));
+        listeners.push(Listener::Tcp(open_tcp("gRPC", *address, handover).await?));
     }
     for address in &listen.grpc_tls {
-        listeners.push(Listener::Tls(bind_tcp("gRPC-TLS", *address).await?, tls.clone()));
+        listeners.push(Listener::Tls(open_tcp("gRPC-TLS", *address, handover).await?, tls.clone()));
     }
     Ok(listeners)
 }
@@ -155,6 +167,22 @@ fn listener_address(
     socket: &TcpListener,
 ) -> Result<SocketAddr, ListenError> {
     socket.local_addr().map_err(|cause| ListenError::Bound { protocol, cause })
+}
+
+/// Returns the inherited listener at `address`, or binds a new one.
+async fn open_tcp(
+    protocol: &'static str,
+    address: SocketAddr,
+    handover: &Handover,
+) -> Result<TcpListener, ListenError> {
+    let Some(socket) = handover.socket(&address.into(), Type::STREAM) else {
+        return bind_tcp(protocol, address).await;
+    };
+    TcpListener::from_std(socket.into()).map_err(|cause| ListenError::Address {
+        protocol,
+        address,
+        cause,
+    })
 }
 
 async fn bind_tcp(protocol: &'static str, address: SocketAddr) -> Result<TcpListener, ListenError> {

@@ -2,15 +2,19 @@
 //!
 //! Listeners stop first, then tasks, then consensus, so that every acknowledged change is on disk.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, os::fd::OwnedFd, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
+use lictor_config::runtime::{AgentTokens, Listen};
 use lictor_node::{Agent, Request, data_dir};
 use lictor_runtime::{TaskFailed, Tasks, dedicated::DedicatedRuntime};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::pid_file::PidFile;
+use super::{
+    handover::{Handover, check_addresses},
+    pid_file::PidFile,
+};
 
 /// How long a shutdown waits for requests and tasks before it abandons them.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
@@ -29,6 +33,13 @@ pub enum Failure {
     Task(TaskFailed),
 }
 
+/// The ports that stay open during an upgrade.
+pub(super) struct Ports {
+    /// Duplicates of the stream listeners.
+    pub(super) sockets: Vec<OwnedFd>,
+    pub(super) dns: Vec<SocketAddr>,
+}
+
 /// A started agent together with its background tasks.
 pub struct Running {
     pub(super) agent: Arc<Agent>,
@@ -36,6 +47,7 @@ pub struct Running {
     /// Cancelled when the agent gives up joining a cluster because it has reached `retry_max`.
     pub(super) exhausted: CancellationToken,
     pub(super) tasks: Tasks,
+    pub(super) ports: Ports,
     /// The runtime for Raft and gossip. It is dropped after both have stopped.
     pub(super) _cluster: DedicatedRuntime,
     /// Fields are dropped in declaration order. This field precedes `_data_dir`, so that the PID
@@ -120,6 +132,44 @@ impl Running {
         }
     }
 
+    /// Verifies that this agent's successor could bind the addresses of `listen`.
+    pub fn check_addresses(&self, listen: &Listen) -> io::Result<()> {
+        check_addresses(&self.ports.sockets, listen)
+    }
+
+    /// Returns the sockets for this agent's successor. Some DNS queries wait for the successor from
+    /// now on, so [`Self::stop_for_upgrade`] must follow at once.
+    pub fn handover(&self) -> io::Result<Handover> {
+        let udp = self
+            .ports
+            .dns
+            .iter()
+            .map(|&address| lictor_dns::Listeners::bind_standby(address).map(OwnedFd::from));
+        let sockets = self.ports.sockets.iter().map(OwnedFd::try_clone).chain(udp);
+        Ok(Handover { sockets: sockets.collect::<io::Result<_>>()?, ..Handover::default() })
+    }
+
+    /// Stops without notifying the other members. Returns the tokens that were set through the API.
+    pub fn stop_for_upgrade(self) -> BoxFuture<'static, AgentTokens> {
+        Box::pin(self.stop_for_upgrade_inner())
+    }
+
+    async fn stop_for_upgrade_inner(self) -> AgentTokens {
+        drop(self.requests);
+        if let Some(server) = self.agent.server() {
+            server.transfer_leadership().await;
+        }
+        self.tasks.stop(SHUTDOWN_TIMEOUT).await;
+        if let Some(server) = self.agent.server() {
+            server.consensus().shutdown().await;
+        }
+        // Gossip stops last, so that a slow request cannot make this node fail its probes.
+        self.agent.pools.shutdown().await;
+        // The process ID stays valid.
+        std::mem::forget(self._pid_file);
+        self.agent.acl.tokens().set_through_api()
+    }
+
     /// Stops all components of the agent in order, within about ten seconds. If this server is the
     /// Raft leader, it transfers leadership first.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
@@ -128,6 +178,7 @@ impl Running {
     }
 
     async fn shutdown_inner(self) {
+        drop(self.ports);
         // Drop pending reload and leave requests, so that their HTTP clients get a response.
         // Otherwise the HTTP server's shutdown would wait for those requests.
         let mut requests = self.requests.into_inner();

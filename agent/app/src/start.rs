@@ -62,9 +62,12 @@ use tokio::{
 use tokio_util::task::TaskTracker;
 
 use super::{
-    ListenError, Running, config_files, file_limit, last_seen,
+    ListenError, Running, config_files, file_limit,
+    handover::{Handover, duplicate_listeners},
+    last_seen,
     listeners::{self, BoundSockets},
     pid_file::PidFile,
+    running::Ports,
     tasks::BackgroundTasks,
 };
 
@@ -99,6 +102,9 @@ pub enum StartError {
     /// The operating system failed to allocate a thread or a file descriptor.
     #[error("starting the threads for Raft and gossip")]
     Runtime(#[source] io::Error),
+    /// The process has no file descriptors left.
+    #[error("duplicating the listeners")]
+    Duplicate(#[source] io::Error),
     /// A gossip pool failed to start.
     #[error(transparent)]
     Pool(#[from] PoolError),
@@ -158,22 +164,37 @@ impl Running {
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         // Return a boxed future. With an `async fn`, every calling crate would compile the large
         // startup future again.
-        Box::pin(Self::start_inner(connect, config, routes))
+        Box::pin(async move {
+            Box::pin(Self::start_inner(connect, config, routes, &Handover::default())).await
+        })
+    }
+
+    /// Starts an agent like [`Self::start`], with the sockets and tokens of its predecessor.
+    pub fn resume<'a>(
+        config: RuntimeConfig,
+        routes: &'static [Route],
+        handover: &'a mut Handover,
+    ) -> BoxFuture<'a, Result<Self, StartError>> {
+        handover.close_unused(&config.listen);
+        Box::pin(Self::start_inner(kubernetes::connect, config, routes, handover))
     }
 
     async fn start_inner(
         connect: kubernetes::Connect,
         mut config: RuntimeConfig,
         routes: &'static [Route],
+        handover: &Handover,
     ) -> Result<Self, StartError> {
         install_crypto_provider();
         // Record the configuration files' modification times first, so that a change during the
         // slow parts of startup triggers a reload.
         let files = config.auto_reload.then(|| config_files::read_file_stamps(&config));
         let tls = Arc::new(ListenerTls::load(&config)?);
-        let http = listeners::bind_http(&config.listen, &tls.https).await?;
-        let grpc = listeners::bind_grpc(&config.listen, &tls.grpc).await?;
-        let dns = listeners::bind_dns(&config.listen)?;
+        let http = listeners::bind_http(&config.listen, &tls.https, handover).await?;
+        let grpc = listeners::bind_grpc(&config.listen, &tls.grpc, handover).await?;
+        let dns = listeners::bind_dns(&config.listen, handover)?;
+        let sockets = duplicate_listeners(&http, &grpc, &dns).map_err(StartError::Duplicate)?;
+        let ports = Ports { sockets, dns: dns.addresses().to_vec() };
         let zone = lictor_dns::Zone::new(&config)?;
         let cluster = start_cluster_runtime(&config)?;
         let server_rpc = cluster.enter(listeners::bind_server_rpc(&config)).await?;
@@ -200,6 +221,7 @@ impl Running {
         let primary = Primary::new(&config, forwarder.clone(), store.clone()).map(Arc::new);
         let acl =
             Arc::new(build_acl_resolver(&config, &store, &forwarder, primary.clone(), &tasks));
+        acl.tokens().inherit(&handover.tokens);
         let (role, views) = if config.server {
             let remote = build_remote_services(&store, &acl, &forwarder, &pools, &tasks);
             let outside = (remote, kubernetes.clone());
@@ -238,11 +260,12 @@ impl Running {
         background.start_node_tasks(own);
         background.start_metrics();
         background.start_config_reload(files);
+        handover.wait_for_servers(&background.agent, &peers.servers).await;
         background.start_dns(dns);
         background.start_http(http, grpc);
         let requests = Mutex::new(received);
         let BackgroundTasks { agent, tasks, cluster: _cluster, .. } = background;
-        Ok(Self { agent, requests, exhausted, tasks, _cluster, _pid_file, _data_dir })
+        Ok(Self { agent, requests, exhausted, tasks, ports, _cluster, _pid_file, _data_dir })
     }
 }
 

@@ -9,6 +9,7 @@
 use std::{
     io,
     net::{SocketAddr, TcpListener, UdpSocket},
+    os::fd::OwnedFd,
     sync::Arc,
     thread,
 };
@@ -56,35 +57,62 @@ impl Listeners {
     /// # Errors
     /// Reports the first address that failed and releases all sockets.
     pub fn bind(addresses: &[SocketAddr]) -> Result<Self, BindError> {
+        Self::bind_or_inherit(addresses, |_, _| None)
+    }
+
+    /// Like [`Self::bind`], but prefers the sockets that `inherited` returns.
+    pub fn bind_or_inherit(
+        addresses: &[SocketAddr],
+        inherited: impl Fn(SocketAddr, Type) -> Option<OwnedFd>,
+    ) -> Result<Self, BindError> {
         let threads = thread::available_parallelism().map_or(1, usize::from);
         let mut listeners = Self { udp: Vec::new(), tcp: Vec::new(), addresses: Vec::new() };
         for &wanted in addresses {
-            let mut result = listeners.bind_address(wanted, threads);
+            let mut result = listeners.bind_address(wanted, threads, &inherited);
             // With port 0, retry on failure, because the port picked for TCP may already be in use
             // for UDP.
             for _ in 0..MAX_EPHEMERAL_PORT_RETRIES {
                 if wanted.port() != 0 || result.is_ok() {
                     break;
                 }
-                result = listeners.bind_address(wanted, threads);
+                result = listeners.bind_address(wanted, threads, &inherited);
             }
             result?;
         }
         Ok(listeners)
     }
 
-    fn bind_address(&mut self, wanted: SocketAddr, threads: usize) -> Result<(), BindError> {
+    fn bind_address(
+        &mut self,
+        wanted: SocketAddr,
+        threads: usize,
+        inherited: &impl Fn(SocketAddr, Type) -> Option<OwnedFd>,
+    ) -> Result<(), BindError> {
         let failed = |protocol, address| move |source| BindError { protocol, address, source };
-        let tcp = bind_tcp(wanted).map_err(failed("DNS over TCP", wanted))?;
+        let tcp = inherited(wanted, Type::STREAM)
+            .map_or_else(|| bind_tcp(wanted), |socket| Ok(socket.into()))
+            .map_err(failed("DNS over TCP", wanted))?;
         let bound = tcp.local_addr().map_err(failed("DNS over TCP", wanted))?;
+        let mut standby = inherited(bound, Type::DGRAM).map(UdpSocket::from);
         let udp: Vec<_> = (0..threads)
-            .map(|thread| bind_udp(bound, thread == 0))
+            .map(|thread| standby.take().map_or_else(|| bind_udp(bound, thread == 0), Ok))
             .collect::<io::Result<_>>()
             .map_err(failed("DNS over UDP", bound))?;
         self.udp.extend(udp);
         self.tcp.push(tcp);
         self.addresses.push(bound);
         Ok(())
+    }
+
+    /// Binds another UDP socket to a served address, which queues queries for the next agent.
+    /// The serving sockets cannot be handed over, because stopping their threads shuts them down.
+    pub fn bind_standby(address: SocketAddr) -> io::Result<UdpSocket> {
+        bind_udp(address, false)
+    }
+
+    /// Returns the TCP listeners.
+    pub fn tcp(&self) -> &[TcpListener] {
+        &self.tcp
     }
 
     /// Returns the bound addresses in configuration order.

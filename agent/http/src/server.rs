@@ -57,7 +57,7 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream, UnixListener, UnixStream},
     sync::Semaphore,
-    time::{Instant, sleep_until, timeout, timeout_at},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -108,6 +108,9 @@ const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 256 << 10;
 /// Time for in-flight requests to finish after shutdown starts.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+/// Time for a new connection to send its first bytes after shutdown starts. Clients do not retry a
+/// request that fails on a new connection.
+const FIRST_BYTES_GRACE: Duration = Duration::from_millis(250);
 /// HTTP/2: interval between keep-alive pings.
 const HTTP2_PING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -351,7 +354,13 @@ impl Server {
         let first = timeout_at(deadline, stream.fill_buf());
         // Box the future that reads the first bytes, so that its memory is freed when the read
         // completes. An unboxed future would take up space for as long as the connection is open.
-        let first = Box::pin(self.shutdown.run_until_cancelled(first)).await;
+        let first = Box::pin(async {
+            tokio::select! {
+                first = first => Some(first),
+                () = self.shutdown.cancelled().then(|()| sleep(FIRST_BYTES_GRACE)) => None,
+            }
+        })
+        .await;
         let Some(Ok(Ok(first))) = first else { return };
         // The HTTP/2 preface (RFC 9113 section 3.4) may arrive in pieces. Two bytes suffice,
         // because no supported method starts with "PR".

@@ -6,6 +6,7 @@ mod flags;
 mod recursors;
 mod signals;
 mod systemd;
+mod upgrade;
 
 use std::{process::ExitCode, time::Duration};
 
@@ -27,6 +28,7 @@ use tokio::sync::oneshot;
 use super::container::Environment;
 use flags::Flags;
 use signals::Signals;
+use upgrade::Upgrade;
 
 /// Maximum time to wait for pending log lines before printing to stdout.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,6 +38,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct AgentCommand {
     #[command(flatten)]
     flags: Flags,
+    /// Check that this binary can replace a running agent with the same arguments, then exit
+    #[arg(long, hide = true)]
+    check_upgrade: bool,
 }
 
 impl Subcommand for AgentCommand {
@@ -51,7 +56,13 @@ Examples:
       Load services and checks from HCL and JSON files; 'lictor reload' rereads them.";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
+        if self.check_upgrade {
+            lictor_app::validate(&self.load().await?)?;
+            println!("{}", upgrade::MAGIC);
+            return Ok(ExitCode::SUCCESS);
+        }
         let signals = Signals::listen()?;
+        let mut upgrade = Upgrade::receive()?;
         let startup = signals::abort_slow_startup_on_signal()?;
         // COMPAT: scripts wait for this line and for the last line of the banner.
         println!("==> Starting Consul agent...");
@@ -59,18 +70,23 @@ Examples:
             Ok(config) => config,
             Err(error) => {
                 println!("==> {}", chain(error.as_ref()));
+                upgrade.roll_back();
                 return Ok(ExitCode::FAILURE);
             }
         };
-        let log = log::start(&config.log)?;
-        let running = match systemd::wait_for(Running::start(config, ROUTES)).await {
+        let log = log::start(&config.log).inspect_err(|_| upgrade.roll_back())?;
+        let starting = Running::resume(config, ROUTES, &mut upgrade.handover);
+        let started = systemd::wait_for(starting).await;
+        let running = match started {
             Ok(running) => running,
             Err(error) => {
                 log.flush(FLUSH_TIMEOUT);
                 println!("==> {}", chain(&error));
+                upgrade.roll_back();
                 return Ok(ExitCode::FAILURE);
             }
         };
+        drop(upgrade);
         startup.end().await;
         log.flush(FLUSH_TIMEOUT);
         print_banner(running.agent());
@@ -79,15 +95,19 @@ Examples:
         // Report readiness to systemd without waiting to join a cluster. Otherwise the unit would
         // never start while there is no other agent to join, as happens with Consul.
         notify(&NotifyState::Ready);
+        systemd::report_status("Started");
         self.run_until_stopped(running, &log, signals).await
     }
 }
 
 /// Clears the ambient capabilities, so that script checks do not inherit capabilities such as
-/// `CAP_NET_BIND_SERVICE`.
+/// `CAP_NET_BIND_SERVICE`. Also unblocks the signals after an upgrade.
 ///
-/// Must be called before any thread is spawned, because each thread has its own ambient set.
-pub(super) fn clear_ambient_capabilities() {
+/// Must be called before any thread is spawned, because both settings are per thread.
+pub(super) fn prepare_main_thread() {
+    if let Err(error) = signals::unblock_after_exec() {
+        println!("==> Failed to unblock signals: {error:#}");
+    }
     // This fails only on kernels without ambient capabilities, where nothing is inherited.
     let _has_ambient_sets = rustix::thread::clear_ambient_capability_set().is_ok();
 }
@@ -124,14 +144,14 @@ impl AgentCommand {
     /// Handles signals and requests until the agent stops.
     ///
     /// SIGHUP and reload requests reload the configuration, and SIGUSR1 prints metrics. SIGINT,
-    /// SIGTERM, a leave request or a fatal server error stops the agent.
+    /// SIGTERM, a leave request or a fatal server error stops the agent. SIGUSR2 upgrades it.
     async fn run_until_stopped(
         &self,
         running: Running,
         log: &LogHandle,
         signals: Signals,
     ) -> anyhow::Result<ExitCode> {
-        let Signals { mut hangup, mut report, mut interrupt, mut terminate } = signals;
+        let Signals { mut hangup, mut report, mut upgrade, mut interrupt, mut terminate } = signals;
         let (code, end) = loop {
             tokio::select! {
                 _ = hangup.recv() => {
@@ -141,6 +161,15 @@ impl AgentCommand {
                     }
                 }
                 _ = report.recv() => running.agent().print_metrics(),
+                // A slow check delays other signals, for at most its timeout.
+                _ = upgrade.recv() => match Box::pin(self.prepare_upgrade(&running)).await {
+                    // The exit code applies only if no binary can be executed.
+                    Ok(prepared) => break (ExitCode::FAILURE, ShutdownMode::Upgrade(Box::new(prepared))),
+                    Err(error) => {
+                        tracing::error!(target: "agent", error = chain(error.as_ref()), "upgrade failed; the agent keeps running");
+                        systemd::report_status("Upgrade failed");
+                    }
+                },
                 Some(request) = running.request() => match request {
                     Request::Reload(reply) => {
                         let result = self.reload(running.agent(), log).await.map_err(|error| chain(error.as_ref()));
@@ -173,14 +202,29 @@ impl AgentCommand {
                 }
             }
         };
-        notify(&NotifyState::Stopping);
+        if !matches!(end, ShutdownMode::Upgrade(_)) {
+            notify(&NotifyState::Stopping);
+        }
         // A second signal aborts the graceful shutdown.
         tokio::select! {
-            () = stop(running, end) => {}
+            () = stop(running, end, log) => {}
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
         Ok(code)
+    }
+
+    /// Runs the steps of an upgrade that can fail without affecting the running agent.
+    async fn prepare_upgrade(&self, running: &Running) -> anyhow::Result<Upgrade> {
+        tracing::info!(target: "agent", "upgrading to the installed binary");
+        let has_data_dir = running.agent().config.load().data_dir.is_some();
+        anyhow::ensure!(has_data_dir, "the agent has no data directory and would lose its state");
+        upgrade::check_installed_binary().await?;
+        // The configuration may have keys that only the new binary accepts.
+        if let Ok(config) = self.load().await {
+            running.check_addresses(&config.listen)?;
+        }
+        Upgrade::new(running.handover()?)
     }
 
     /// Reloads the configuration, and returns the changed keys that need a restart.
@@ -206,14 +250,21 @@ impl AgentCommand {
 enum ShutdownMode {
     /// Stop without notifying the other members.
     Stop,
+    /// Stop without notifying the other members, and execute the installed binary.
+    Upgrade(Box<Upgrade>),
     /// Stop without notifying the other members, and log the failure as the last line.
     Failed(Failure),
     /// Leave the cluster gracefully, then respond to the leave request if there is one.
     Leave(Option<oneshot::Sender<()>>),
 }
 
-async fn stop(running: Running, end: ShutdownMode) {
+async fn stop(running: Running, end: ShutdownMode, log: &LogHandle) {
     match end {
+        ShutdownMode::Upgrade(mut upgrade) => {
+            upgrade.handover.tokens = running.stop_for_upgrade().await;
+            log.flush(FLUSH_TIMEOUT);
+            upgrade.execute();
+        }
         ShutdownMode::Leave(left) => running.leave(left).await,
         ShutdownMode::Stop => running.shutdown().await,
         ShutdownMode::Failed(failure) => {

@@ -91,6 +91,24 @@ fn check_sidecar_reload(host: &Systemd<'_>) {
     host.must("systemctl stop consul-sidecar@db");
 }
 
+/// A package upgrade replaces the agent in place, and reloads sidecars and gateways.
+fn check_package_upgrade(host: &Systemd<'_>) {
+    let variables = "GATEWAY_KIND=mesh\nGATEWAY_FLAGS=-address 192.168.0.7:443";
+    host.must(&format!("echo '{variables}' > /etc/consul.d/gateway-edge.env"));
+    host.must("systemctl start consul-sidecar@db consul-gateway@edge");
+    let modes = host.must("stat -c %a /var/lib/consul-sidecar/db /var/lib/consul-gateway/edge");
+    assert_eq!(modes, "700\n700");
+    let pid = main_pid(host);
+    host.must("dpkg -i /root/lictor_*.deb");
+    assert_eq!(main_pid(host), pid);
+    for unit in ["consul", "consul-sidecar@db", "consul-gateway@edge"] {
+        // The link to a replaced binary ends in "(deleted)".
+        let binary = format!("readlink /proc/$(systemctl show {unit} -p MainPID --value)/exe");
+        soon(&format!("the new binary in {unit}"), || host.stdout(&binary) == "/usr/bin/lictor");
+    }
+    host.must("systemctl stop consul-sidecar@db consul-gateway@edge");
+}
+
 #[test]
 fn packaged_agent_follows_systemctl_and_survives_reboot() {
     let network = Network::new();
@@ -121,10 +139,11 @@ fn packaged_agent_follows_systemctl_and_survives_reboot() {
     check_systemctl_commands(&host);
     assert_agent_works(&server, &host);
     check_sidecar_reload(&host);
+    check_package_upgrade(&host);
+    assert_agent_works(&server, &host);
     for (what, command) in [
         ("kill -9", "systemctl kill --signal KILL consul"),
         ("its second directory is gone", "rm -r /etc/consul && systemctl restart consul"),
-        ("an upgrade", "dpkg -i /root/lictor_*.deb"),
     ] {
         let pid = main_pid(&host);
         host.must(command);
@@ -135,7 +154,12 @@ fn packaged_agent_follows_systemctl_and_survives_reboot() {
     host.must("dpkg --purge lictor");
     soon("the server to see it leave", || statuses(&server)["test07"] == "left");
     assert!(!host.path("/opt/consul").exists());
-    assert_eq!(host.stdout("ls -d /etc/consul*; systemctl list-units --all --plain -q consul"), "");
+    assert_eq!(
+        host.stdout(
+            "ls -d /etc/consul* /var/lib/consul-*; systemctl list-units --all --plain -q consul"
+        ),
+        ""
+    );
 }
 
 #[test]

@@ -110,6 +110,19 @@ impl Tokens {
         });
     }
 
+    /// Returns the active tokens that were set through the API.
+    pub fn set_through_api(&self) -> AgentTokens {
+        let set = self.set.lock().unwrap_or_else(PoisonError::into_inner);
+        combine(&set, &self.active().tokens, |set, active| set.filter(|_| set == active).cloned())
+    }
+
+    /// Applies the result of [`Self::set_through_api`] after an upgrade in place.
+    pub fn inherit(&self, inherited: &AgentTokens) {
+        let mut set = self.set.lock().unwrap_or_else(PoisonError::into_inner);
+        *set = merge(inherited, &set);
+        self.publish(merge(inherited, &self.active().tokens));
+    }
+
     /// Replaces a token, or clears it if `token` is empty. Performs blocking disk I/O.
     pub fn set(&self, purpose: Purpose, token: Secret) -> Result<(), PersistError> {
         let token = Some(token).filter(|token| !token.is_empty());
@@ -193,9 +206,17 @@ impl Tokens {
 
 /// Merges two sets of tokens. `first` takes precedence.
 fn merge(first: &AgentTokens, second: &AgentTokens) -> AgentTokens {
-    let either = |of: fn(&AgentTokens) -> &Option<Secret>| {
-        of(first).as_ref().or(of(second).as_ref()).cloned()
-    };
+    combine(first, second, |first, second| first.or(second).cloned())
+}
+
+/// Calls `pick` with the two tokens of each purpose.
+fn combine(
+    first: &AgentTokens,
+    second: &AgentTokens,
+    pick: fn(Option<&Secret>, Option<&Secret>) -> Option<Secret>,
+) -> AgentTokens {
+    let either =
+        |of: fn(&AgentTokens) -> &Option<Secret>| pick(of(first).as_ref(), of(second).as_ref());
     AgentTokens {
         default: either(|tokens| &tokens.default),
         agent: either(|tokens| &tokens.agent),

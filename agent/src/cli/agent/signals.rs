@@ -7,7 +7,9 @@ use std::{process, time::Duration};
 
 use anyhow::Context;
 use lictor_runtime::Tasks;
+use nix::sys::signal::{SIGHUP, SIGUSR1, SIGUSR2, SigSet};
 use tokio::{
+    runtime::Builder,
     signal::unix::{Signal, SignalKind, signal},
     time::sleep,
 };
@@ -19,6 +21,7 @@ pub(super) struct Signals {
     pub(super) hangup: Signal,
     /// COMPAT: Consul prints its metrics on SIGUSR1.
     pub(super) report: Signal,
+    pub(super) upgrade: Signal,
     pub(super) interrupt: Signal,
     pub(super) terminate: Signal,
 }
@@ -29,6 +32,7 @@ impl Signals {
         Ok(Self {
             hangup: listen(SignalKind::hangup())?,
             report: listen(SignalKind::user_defined1())?,
+            upgrade: listen(SignalKind::user_defined2())?,
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
         })
@@ -50,4 +54,27 @@ pub(super) fn abort_slow_startup_on_signal() -> anyhow::Result<Tasks> {
         process::exit(code);
     });
     Ok(tasks)
+}
+
+fn nonfatal_signals() -> SigSet {
+    [SIGHUP, SIGUSR1, SIGUSR2].into_iter().collect()
+}
+
+/// Blocks the signals that would kill the next binary before it has installed its handlers.
+pub(super) fn block_for_exec() -> nix::Result<()> {
+    nonfatal_signals().thread_block()
+}
+
+/// Reverts [`block_for_exec`]. Must be called before any thread inherits the signal mask.
+pub(super) fn unblock_after_exec() -> anyhow::Result<()> {
+    if SigSet::thread_get_mask()?.contains(SIGUSR2) {
+        // tokio's handlers stay installed after their runtime is dropped.
+        let runtime = Builder::new_current_thread().enable_io().build()?;
+        let _context = runtime.enter();
+        for number in &nonfatal_signals() {
+            drop(signal(SignalKind::from_raw(number as i32))?);
+        }
+        nonfatal_signals().thread_unblock()?;
+    }
+    Ok(())
 }

@@ -1,10 +1,10 @@
-//! Extends systemd's start timeout for units with `Type=notify`.
+//! Reports the agent's status to systemd, and extends the start timeout of units with `Type=notify`.
 //!
 //! A server replays its whole Raft log before it serves, which can take longer than
 //! `TimeoutStartSec`. The timeout is extended only while startup makes progress, so systemd still
 //! kills a hung agent.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use lictor_runtime::{
     Tasks,
@@ -21,6 +21,13 @@ const EXTEND_TIMEOUT: NotifyState<'static> = NotifyState::ExtendTimeoutUsec(120_
 /// Minimum CPU time per [`PROGRESS_CHECK_INTERVAL`] that counts as progress. A hung process uses
 /// less.
 const MIN_CPU_MICROS: i64 = 50_000;
+
+/// Sets the unit's status text. The package's `postinst` waits for a change of this text, so the
+/// time makes each text unique.
+pub(super) fn report_status(event: &str) {
+    let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
+    notify(&NotifyState::Status(&format!("{event} at Unix time {time:.3}")));
+}
 
 /// Awaits `start`, and extends systemd's start timeout while startup makes progress.
 pub(super) async fn wait_for<T>(start: impl Future<Output = T>) -> T {

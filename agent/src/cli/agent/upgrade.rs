@@ -1,0 +1,165 @@
+//! Replaces the agent's binary with `exec`, which keeps the process ID.
+//!
+//! The new binary's stdin is a Unix socket with one message: [`MAGIC`], then [`Message`] as JSON.
+//! Its `SCM_RIGHTS` are the listening sockets, then the old binary. The descriptors are received
+//! with close-on-exec, so check scripts do not inherit them.
+//!
+//! INVARIANT: other versions read this format. An incompatible change needs a new [`MAGIC`].
+
+use std::{
+    convert::Infallible,
+    env,
+    ffi::{OsStr, OsString},
+    fs::{self, File},
+    io::{self, IoSlice, IoSliceMut, Write},
+    mem::MaybeUninit,
+    os::{
+        fd::{AsFd, AsRawFd, OwnedFd},
+        unix::{net::UnixStream, process::CommandExt},
+    },
+    path::Path,
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use anyhow::{Context, ensure};
+use lictor_api::error::chain;
+use lictor_app::Handover;
+use lictor_config::runtime::AgentTokens;
+use rustix::{
+    cmsg_space,
+    net::{
+        RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+        SendAncillaryMessage, SendFlags, recv, recvmsg, sendmsg,
+    },
+    thread::{capabilities, configure_capability_in_ambient_set},
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::signals;
+
+/// Names the handover format. A binary prints it when it passes `-check-upgrade`.
+pub(super) const MAGIC: &str = "lictor-agent-handover-1";
+/// Exceeds the time limit for resolving the recursors, which is part of the check.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+/// The kernel's limit per message.
+const MAX_DESCRIPTORS: usize = 253;
+
+#[derive(Serialize, Deserialize)]
+struct Message {
+    tokens: AgentTokens,
+    /// Set when the old binary resumes. No binary is attached, so a rollback cannot loop.
+    is_rollback: bool,
+}
+
+/// An upgrade in progress. Empty for an ordinary start.
+#[derive(Default)]
+pub(super) struct Upgrade {
+    pub(super) handover: Handover,
+    /// Still executable after the package manager has replaced the file.
+    old_binary: Option<OwnedFd>,
+}
+
+/// Verifies that the installed binary accepts this agent's arguments and configuration.
+pub(super) async fn check_installed_binary() -> anyhow::Result<()> {
+    let mut child = tokio::process::Command::from(command(&program()));
+    child.arg("-check-upgrade").stdin(Stdio::null()).kill_on_drop(true);
+    let output = timeout(CHECK_TIMEOUT, child.output())
+        .await
+        .context("waiting for the new binary's check")?
+        .context("running the new binary")?;
+    ensure!(
+        output.status.success() && output.stdout.trim_ascii() == MAGIC.as_bytes(),
+        "the new binary did not pass its check ({}): {}",
+        output.status,
+        String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or("no error message")
+    );
+    Ok(())
+}
+
+impl Upgrade {
+    pub(super) fn new(handover: Handover) -> anyhow::Result<Self> {
+        ensure!(handover.sockets.len() < MAX_DESCRIPTORS, "the agent has too many listeners");
+        let binary = File::open("/proc/self/exe").context("opening the running binary")?;
+        Ok(Self { handover, old_binary: Some(binary.into()) })
+    }
+
+    /// Reads the previous binary's message from stdin, if there is one.
+    pub(super) fn receive() -> anyhow::Result<Self> {
+        let mut magic = [0_u8; MAGIC.len()];
+        if recv(io::stdin(), &mut magic[..], RecvFlags::PEEK | RecvFlags::DONTWAIT).is_err()
+            || magic != MAGIC.as_bytes()
+        {
+            return Ok(Self::default());
+        }
+        let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        let mut bytes = [IoSliceMut::new(&mut magic)];
+        recvmsg(io::stdin(), &mut bytes, &mut control, RecvFlags::CMSG_CLOEXEC)?;
+        let mut sockets: Vec<OwnedFd> = Vec::new();
+        for message in control.drain() {
+            if let RecvAncillaryMessage::ScmRights(received) = message {
+                sockets.extend(received);
+            }
+        }
+        let Message { tokens, is_rollback } = serde_json::from_reader(io::stdin())?;
+        if is_rollback && let Some(name) = Path::new(&program()).file_name() {
+            // The kernel has named the process after a descriptor number, which breaks `pgrep`.
+            fs::write("/proc/self/comm", name.as_encoded_bytes()).ok();
+        }
+        let old_binary = if is_rollback { None } else { sockets.pop() };
+        Ok(Self { handover: Handover { sockets, tokens }, old_binary })
+    }
+
+    /// Executes the installed binary, or else the old one. Returns only if both fail.
+    pub(super) fn execute(&self) {
+        let Err(error) = self.exec(&program(), self.old_binary.as_ref());
+        println!("==> Failed to execute the new binary: {}", chain(error.as_ref()));
+        self.roll_back();
+    }
+
+    /// Executes the old binary. Returns only if there is none, or if that fails.
+    pub(super) fn roll_back(&self) {
+        let Some(binary) = &self.old_binary else { return };
+        println!("==> Upgrade failed; returning to the old binary");
+        let path = format!("/proc/self/fd/{}", binary.as_raw_fd());
+        let Err(error) = self.exec(OsStr::new(&path), None);
+        println!("==> Failed to execute the old binary: {}", chain(error.as_ref()));
+    }
+
+    fn exec(&self, binary: &OsStr, fallback: Option<&OwnedFd>) -> anyhow::Result<Infallible> {
+        let (mut sender, receiver) = UnixStream::pair()?;
+        // Nothing reads before the exec, so a full buffer would block forever.
+        sender.set_nonblocking(true)?;
+        let descriptors: Vec<_> =
+            self.handover.sockets.iter().chain(fallback).map(AsFd::as_fd).collect();
+        let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        control.push(SendAncillaryMessage::ScmRights(&descriptors));
+        sendmsg(&sender, &[IoSlice::new(MAGIC.as_bytes())], &mut control, SendFlags::NOSIGNAL)?;
+        let message =
+            Message { tokens: self.handover.tokens.clone(), is_rollback: fallback.is_none() };
+        sender.write_all(&serde_json::to_vec(&message)?)?;
+        drop(sender);
+        // The agent clears its ambient capabilities at startup, but only those survive an exec.
+        if let Ok(sets) = capabilities(None) {
+            for capability in sets.inheritable {
+                configure_capability_in_ambient_set(capability, true).ok();
+            }
+        }
+        signals::block_for_exec()?;
+        Err(command(binary).stdin(OwnedFd::from(receiver)).exec().into())
+    }
+}
+
+fn program() -> OsString {
+    env::args_os().next().unwrap_or_default()
+}
+
+/// Returns a command that runs `binary` with this process's arguments.
+fn command(binary: &OsStr) -> Command {
+    let mut command = Command::new(binary);
+    command.arg0(program()).args(env::args_os().skip(1));
+    command
+}
