@@ -307,8 +307,8 @@ fn doctor_reports_agent_and_address_problems() {
     expect_output(&local(web.port), "explain web db", 2, taken);
     let hanging = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let hangs = local(hanging.local_addr().unwrap().port());
-    expect_output(&hangs, "doctor", 1, "accepts connections but does not respond");
-    expect_output(&hangs, "explain web db", 2, "accepts connections but does not respond");
+    expect_output(&hangs, "doctor", 2, "accepts connections but is busy or hung");
+    expect_output(&hangs, "explain web db", 2, "accepts connections but is busy or hung");
 
     let report = within(RETRY_TIMEOUT, "a JSON report with the verdict broken", || {
         let json = agent.cli(&["doctor", "-format=json", "-token", MANAGEMENT_TOKEN]);

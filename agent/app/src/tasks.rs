@@ -290,14 +290,21 @@ impl BackgroundTasks {
             });
         }
         let (registrar, store) = (Arc::new(registrar), agent.store.clone());
-        let leaving = agent.leaving.clone();
+        let (leaving, lan) = (agent.leaving.clone(), agent.pools.lan.clone());
         // Safe to restart after a panic: the task immediately runs a full sync with the catalog.
         self.spawn_restartable("anti_entropy", move |until| {
+            let lan = lan.clone();
+            let members = move || lan.as_ref().map_or(1, |pool| pool.members().len());
             // Stop syncing to the catalog once the agent starts to leave. The servers deregister
             // the node of a leaving agent, and a later sync would register the node again
             // permanently.
-            let syncing =
-                anti_entropy::run(local.clone(), registrar.clone(), store.clone(), leaving.clone());
+            let syncing = anti_entropy::run(
+                local.clone(),
+                registrar.clone(),
+                store.clone(),
+                members,
+                leaving.clone(),
+            );
             async move {
                 syncing.await;
                 until.cancelled().await;

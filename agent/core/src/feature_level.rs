@@ -108,6 +108,11 @@ pub const REBUILD_LEVEL: u32 = 17;
 pub const ENVOY_ROUNDS_LEVEL: u32 = 17;
 /// The feature level from which a cluster stores the names of the other datacenters.
 pub const KNOWN_DATACENTERS_LEVEL: u32 = 17;
+/// The feature level from which a restore in a secondary keeps the data of the primary.
+pub const SECONDARY_RESTORE_LEVEL: u32 = 17;
+
+/// The level at which a renewed root certificate replaces its predecessor.
+pub const ROOT_RENEWAL_LEVEL: u32 = 17;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

@@ -8,6 +8,7 @@
 //! - Once the local store has had time to reflect those writes, a second sync covers all of the
 //!   agent's own entries. This reverts changes by other writers.
 //! - About once a minute, a full sync also removes entries that other writers added to this node.
+//!   A snapshot restore starts a full sync too.
 //!
 //! An instance and its checks are written in one command, so the instance is never visible without
 //! its checks.
@@ -57,6 +58,8 @@ const MAX_CONCURRENT_WRITES: usize = 64;
 /// How long a client agent waits to receive its node's catalog entries before it syncs without
 /// them.
 const NODE_CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
+/// Spreads the syncs after a restore, so that about 500 agents start per second.
+const RESTORE_DELAY_PER_MEMBER: Duration = Duration::from_millis(2);
 
 /// A catalog write that fixes one difference between local state and the catalog.
 #[derive(Debug, Clone, PartialEq)]
@@ -449,11 +452,28 @@ async fn wait_for_node_view(registrar: &CatalogRegistrar, store: &Store) {
     }
 }
 
-/// Runs anti-entropy until `shutdown`.
+/// Waits for a snapshot restore other than the one at index `known`. Rebuilt servers may report a
+/// lower index.
+async fn wait_for_restore(store: &Store, known: u64) -> u64 {
+    let restored = |state: &State, topics: &mut WatchSet| {
+        topics.add(Topic::Nodes);
+        Some(state.restored_at()).filter(|index| *index != known)
+    };
+    store.wait_for(restored).await
+}
+
+fn restore_delay(members: usize) -> Duration {
+    let spread =
+        RESTORE_DELAY_PER_MEMBER.saturating_mul(u32::try_from(members).unwrap_or(u32::MAX));
+    spread.mul_f64(rand::random())
+}
+
+/// Runs anti-entropy until `shutdown`. `member_count` returns the size of the LAN pool.
 pub async fn run(
     local: Arc<LocalState>,
     registrar: Arc<CatalogRegistrar>,
     store: Arc<Store>,
+    member_count: impl Fn() -> usize + Send + Sync,
     shutdown: CancellationToken,
 ) {
     let mut changes = local.changes();
@@ -472,7 +492,7 @@ pub async fn run(
         () = wait_for_node_view(&registrar, &store) => {}
         () = sleep(NODE_CATALOG_TIMEOUT) => {}
     }
-    let mut full_at = Instant::now();
+    let (mut full_at, mut restored_at) = (Instant::now(), store.snapshot().restored_at());
     loop {
         let version = *changes.borrow_and_update();
         let now = Instant::now();
@@ -522,6 +542,12 @@ pub async fn run(
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = sleep_until(wake_at) => {}
+            index = wait_for_restore(&store, restored_at) => {
+                // The restore has also undone the recent writes.
+                (restored_at, written) = (index, RecentWrites::default());
+                full_at = full_at.min(Instant::now() + restore_delay(member_count()));
+                shutdown.run_until_cancelled(sleep_until(full_at)).await;
+            }
             changed = changes.changed(), if is_synced => {
                 if changed.is_err() {
                     return;

@@ -42,6 +42,8 @@ const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 const SERVER_SYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to wait for a response from the agent that holds this agent's name.
 const NAME_OWNER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum interval between attempts to reach a missing datacenter.
+const DATACENTER_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_CONCURRENT_CONTACTS: usize = 16;
 
 impl Pool {
@@ -128,6 +130,30 @@ impl Pool {
             let Some(other) = others.choose(&mut rand::rng()) else { continue };
             if !matches!(timeout(CONTACT_TIMEOUT, self.exchange(other)).await, Ok(Ok(_))) {
                 tracing::debug!(%other, "failed to exchange state with server");
+            }
+        }
+    }
+
+    /// Contacts the remembered servers of each datacenter that has no live member. Never returns.
+    ///
+    /// A server that stays unlisted for `reconnect_timeout` is forgotten, like a failed member.
+    pub(super) async fn rejoin_datacenters(self, interval: Duration, reconnect_timeout: Duration) {
+        let started = Instant::now();
+        loop {
+            tokio::time::sleep(jittered_delay(interval.min(DATACENTER_RETRY_INTERVAL))).await;
+            let members = self.members();
+            if started.elapsed() > reconnect_timeout {
+                let is_unlisted = |name: &str| self.members().iter().all(|it| it.name != name);
+                self.0.peers.edit_remote_servers(|it| it.remove(is_unlisted)).await;
+            }
+            let is_member = members.iter().any(|it| it.name == self.name() && it.is_alive());
+            let missing = self.0.peers.remote_servers().missing(&members);
+            let missing = Vec::from_iter(&missing);
+            if is_member
+                && !missing.is_empty()
+                && let Err(error) = Box::pin(self.contact(&missing)).await
+            {
+                tracing::debug!(%error, "failed to rejoin other datacenters");
             }
         }
     }

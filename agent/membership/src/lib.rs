@@ -208,6 +208,12 @@ impl Pool {
             let server = pool.clone();
             pool.0.tasks.restart("gossip.servers", move || server.clone().sync_with_servers());
         }
+        if pool.profile() == Profile::Wan {
+            let (server, timing) = (pool.clone(), &settings.timing);
+            let (interval, limit) = (timing.reconnect_interval, timing.reconnect_timeout);
+            let rejoin = move || server.clone().rejoin_datacenters(interval, limit);
+            pool.0.tasks.restart_until_shutdown("gossip.datacenters", rejoin);
+        }
         Ok(pool)
     }
 
@@ -312,7 +318,7 @@ impl Pool {
     pub async fn force_leave(&self, name: &str, prune: bool) -> bool {
         let members = self.members();
         let Some(member) = members.iter().find(|member| member.name == name) else {
-            return false;
+            return self.0.peers.edit_remote_servers(|it| it.remove(|known| known == name)).await;
         };
         // Never prune a live member: that has no effect and locks serf's member list for seconds.
         let prune = prune && !member.is_alive() && member.status != MemberStatus::Leaving;

@@ -50,6 +50,10 @@ impl Pool {
         self.0.members.send_replace(members.clone());
         log_changes(self.profile(), &before, &members);
         self.0.peers.remember(self.local_address(), &members).await;
+        if self.profile() == Profile::Wan {
+            let own = &self.0.local.datacenter;
+            self.0.peers.edit_remote_servers(|it| it.update(own, &before, &members)).await;
+        }
     }
 }
 

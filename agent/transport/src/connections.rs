@@ -25,6 +25,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use lictor_runtime::Tasks;
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncWrite},
+    sync::oneshot,
     time::{Instant, timeout},
 };
 use tokio_rustls::TlsConnector;
@@ -35,9 +36,11 @@ use crate::{
     tls::InternalRpc,
 };
 
-/// Timeout for TCP, TLS and the HTTP/2 preface together. It is below the one second that TCP waits
-/// to resend a lost SYN, so a new attempt starts sooner.
+/// How long a caller waits for TCP, TLS and the HTTP/2 preface together. It is below the one second
+/// that TCP waits to resend a lost SYN, so a new attempt starts sooner.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(900);
+/// Additional time for an attempt that continues in the background.
+const SLOW_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval and timeout of HTTP/2 pings on an idle connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// HTTP/2 flow control windows, per stream and per connection.
@@ -106,6 +109,62 @@ struct ConnectionSlot(tokio::sync::Mutex<ConnectAttempt>);
 struct ConnectAttempt {
     open: Option<Connection>,
     failed: Option<(Instant, ConnectError)>,
+    slow: SlowAttempt,
+    slow_anonymous: SlowAttempt,
+}
+
+/// An attempt that has exceeded [`CONNECT_TIMEOUT`] and continues for a later caller. A distant or
+/// busy server is thus reached, while no caller waits longer for a dead one.
+#[derive(Default)]
+struct SlowAttempt(Option<oneshot::Receiver<io::Result<Connection>>>);
+
+impl SlowAttempt {
+    /// Returns the result of this attempt or of `new`, whichever ends first.
+    async fn race(
+        &mut self,
+        tasks: &Tasks,
+        address: SocketAddr,
+        mut new: BoxFuture<'static, io::Result<Connection>>,
+    ) -> Result<Connection, ConnectError> {
+        if let Some(mut slow) = self.0.take() {
+            match slow.try_recv() {
+                Ok(Ok(open)) if !open.sender.is_closed() => return Ok(open),
+                Err(oneshot::error::TryRecvError::Empty) => self.0 = Some(slow),
+                // An earlier failure says nothing about the server now.
+                _ => {}
+            }
+        }
+        let opened = tokio::select! {
+            biased;
+            Some(opened) = self.finish() => Ok(opened),
+            opened = timeout(CONNECT_TIMEOUT, &mut new) => opened,
+        };
+        if let Ok(opened) = opened {
+            self.0 = None;
+            return opened
+                .map_err(|source| ConnectError::Refused { address, source: Arc::new(source) });
+        }
+        if self.0.is_none() {
+            let (mut sender, receiver) = oneshot::channel();
+            self.0 = Some(receiver);
+            tasks.spawn_transient("rpc.connect", async move {
+                tokio::select! {
+                    () = sender.closed() => {}
+                    opened = timeout(SLOW_CONNECT_TIMEOUT, new) => if let Ok(opened) = opened {
+                        drop(sender.send(opened));
+                    },
+                }
+            });
+        }
+        Err(ConnectError::Timeout(address))
+    }
+
+    /// Returns `None` if there is no attempt, or if it times out. Cancel safe.
+    async fn finish(&mut self) -> Option<io::Result<Connection>> {
+        let opened = self.0.as_mut()?.await.ok();
+        self.0 = None;
+        opened
+    }
 }
 
 impl Connections {
@@ -122,7 +181,8 @@ impl Connections {
     /// of this pool.
     #[must_use]
     pub fn separate(&self) -> Self {
-        Self { dialer: self.dialer.clone(), ..Self::new(self.tls.clone()) }
+        let (tls, dialer, tasks) = (self.tls.clone(), self.dialer.clone(), self.tasks.clone());
+        Self { tls, dialer, tasks, open: Mutex::default() }
     }
 
     /// Returns whether [`Connections::connect`] verifies that the peer is a server of this
@@ -145,17 +205,11 @@ impl Connections {
         if let Some((_, error)) = last.failed.as_ref().filter(|(when, _)| *when >= requested_at) {
             return Err(error.clone());
         }
-        let attempt = timeout(CONNECT_TIMEOUT, self.open(address, datacenter)).await;
-        let result = match attempt {
-            Ok(opened) => {
-                opened.map_err(|source| ConnectError::Refused { address, source: Arc::new(source) })
-            }
-            Err(_) => Err(ConnectError::Timeout(address)),
-        };
-        *last = ConnectAttempt {
-            open: result.clone().ok(),
-            failed: result.clone().err().map(|error| (Instant::now(), error)),
-        };
+        let (pool, datacenter) = (self.separate(), datacenter.to_owned());
+        let new = Box::pin(async move { pool.open(address, &datacenter).await });
+        let result = Box::pin(last.slow.race(&self.tasks, address, new)).await;
+        last.open = result.clone().ok();
+        last.failed = result.clone().err().map(|error| (Instant::now(), error));
         result
     }
 
@@ -189,11 +243,11 @@ impl Connections {
         datacenter: &'a str,
     ) -> BoxFuture<'a, Result<Connection, ConnectError>> {
         Box::pin(async move {
-            match timeout(CONNECT_TIMEOUT, self.open_anonymous(address, datacenter)).await {
-                Ok(opened) => opened
-                    .map_err(|source| ConnectError::Refused { address, source: Arc::new(source) }),
-                Err(_) => Err(ConnectError::Timeout(address)),
-            }
+            let slot = self.connection_slot(address, datacenter);
+            let (pool, datacenter) = (self.separate(), datacenter.to_owned());
+            let new = Box::pin(async move { pool.open_anonymous(address, &datacenter).await });
+            let mut last = slot.0.lock().await;
+            last.slow_anonymous.race(&self.tasks, address, new).await
         })
     }
 
@@ -340,3 +394,6 @@ impl Service<http::Request<Body>> for Connection {
         Box::pin(async move { sender.send_request(request).await })
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -82,6 +82,12 @@ pub(crate) async fn diagnose_unreachable_agent(
     // A Unix socket needs no port probe. A failure to connect to it would have matched
     // `CONNECTION_FAILURE_CAUSES` above, so it must have accepted the connection.
     if is_socket || accepts_connections(client.base()).await {
+        if reason.starts_with(TIMEOUT_PREFIX) {
+            let text = format!("{address} accepts connections but is busy or hung: {reason}");
+            let mend = "try again; if this persists, check the host's load and the agent's log \
+                        (journalctl -u consul)";
+            return Finding::new(Verdict::Unknown, "agent", text, mend);
+        }
         let text = "accepts connections but does not respond like an agent";
         let mend = "check the agent's log (journalctl -u consul), and restart it if it is hung";
         return broken(format!("{address} {text}: {reason}"), mend);

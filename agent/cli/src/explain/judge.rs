@@ -28,8 +28,8 @@ use crate::diagnosis::{
 /// A failure of these steps can leave other calls working.
 const PARTIAL_FAILURE_SUBJECTS: [&str; 3] = [TRAFFIC, "route", "failover"];
 /// After a warning of these steps, the summary does not claim that calls succeed.
-const DOUBT_SUBJECTS: [&str; 7] =
-    [TRAFFIC, PROXY, "last failure", "caller", GATEWAY, "failover", ENVOY];
+const DOUBT_SUBJECTS: [&str; 8] =
+    [TRAFFIC, PROXY, "last failure", "caller", GATEWAY, "failover", ENVOY, remote::OTHER_CALLS];
 
 /// Returns a finding for each step from source to destination. Stops early if a failure makes the
 /// later steps meaningless.

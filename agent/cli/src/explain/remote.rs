@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, iter};
 
-use lictor_api::types::explain::{ExplainedSplit, ExplainedTarget};
+use lictor_api::types::{
+    explain::{ExplainedSplit, ExplainedTarget},
+    traffic::TrafficStatus,
+};
 
 use super::{
     catalog::{describe_instances, sidecar_health_finding},
@@ -11,6 +14,9 @@ use super::{
     rows::is_source_row,
 };
 use crate::diagnosis::{FetchError, Finding, Verdict, shell_quote, traffic::dialed_service};
+
+/// Subject of failing calls through an upstream other than the explained one.
+pub(super) const OTHER_CALLS: &str = "other calls";
 
 /// Reports the instances and sidecars of the primary and the active targets in other datacenters.
 pub(super) fn instance_findings(facts: &ExplainFacts) -> Vec<Finding> {
@@ -54,11 +60,20 @@ pub(super) fn other_upstream_findings(facts: &ExplainFacts) -> Vec<Finding> {
     let rows = facts.traffic_rows().iter().filter(|row| {
         !facts.has_request && is_source_row(facts, row) && facts.is_destination(dialed_service(row))
     });
-    let called = rows.map(|row| row.destination_datacenter.as_str());
+    let called = rows.clone().map(|row| row.destination_datacenter.as_str());
     let mut names = BTreeSet::from_iter(facts.upstream_datacenters().chain(called));
     names.retain(|name| !name.is_empty() && !is_explained_datacenter(facts, name));
     let (source, destination) = (&facts.source.name, &facts.destination.name);
     let findings = names.into_iter().take(MAX_REMOTE_CALLS).map(|name| {
+        let fails = rows.clone().any(|row| {
+            row.destination_datacenter == name
+                && matches!(row.status, TrafficStatus::Failing | TrafficStatus::Denied)
+        });
+        if fails && facts.upstream.is_plain() {
+            let text = format!("calls from {source} to {destination} in datacenter {name} fail");
+            let mend = format!("add -upstream-datacenter {} to see why", shell_quote(name));
+            return Finding::new(Verdict::Warning, OTHER_CALLS, text, mend);
+        }
         let text = format!(
             "{source} also calls {destination} in datacenter {name}; -upstream-datacenter {} \
              checks those calls",

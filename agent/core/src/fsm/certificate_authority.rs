@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::{Rejection, Response};
 use crate::{
     feature_level::{
-        ACL_AND_CLUSTER_ID_LEVEL, REBUILD_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL,
-        WRITTEN_FORM_LEVEL,
+        ACL_AND_CLUSTER_ID_LEVEL, REBUILD_LEVEL, ROOT_RENEWAL_LEVEL, SHARED_CA_LEVEL,
+        VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
         CertificateAuthority, State, Topic,
@@ -73,6 +73,15 @@ pub enum CaCommand {
     HoldRoot(RootHold),
     /// Initialize the CA from the backup of lost servers. Has no effect if it is already initialized.
     Recover(CertificateAuthority),
+    /// Replace the active root with a certificate that has the same subject and key. The old one is
+    /// removed, because a TLS library may choose it over the new one even after it has expired.
+    RenewRoot {
+        /// ID of the old root. The command has no effect if another root is active.
+        replaces: String,
+        config: BuiltinCaConfig,
+        root: CaRoot,
+        signing_key: PrivateKeyPem,
+    },
 }
 
 /// The CA of a secondary datacenter that signs with an intermediate of the primary.
@@ -104,6 +113,7 @@ impl CaCommand {
             Self::RenewIntermediate { .. } => VAULT_CA_LEVEL,
             Self::Follow(_) | Self::HoldRoot(_) => SHARED_CA_LEVEL,
             Self::Recover(_) => REBUILD_LEVEL,
+            Self::RenewRoot { .. } => ROOT_RENEWAL_LEVEL,
         }
     }
 
@@ -167,6 +177,11 @@ pub(super) fn apply(
             (ca.signing_key, ca.primary) = (signing_key, None);
             ca.config_index = change.index;
             Response::Applied(true)
+        }
+        CaCommand::RenewRoot { replaces, config, root, signing_key } => {
+            ca.configure(config);
+            (ca.signing_key, ca.primary, ca.config_index) = (signing_key, None, change.index);
+            Response::Applied(renew_root(&mut ca, &replaces, root, change.index))
         }
         CaCommand::Prune { now } => {
             let pods = state.catalog.prune_pod_revocations(now, ca.latest_leaf_expiry(now));
@@ -277,6 +292,21 @@ fn rotate_root(ca: &mut CertificateAuthority, root: CaRoot, now: u64, index: u64
         }
     }
     ca.roots.push(mark_root_active(root, index));
+}
+
+/// Returns whether `replaces` was the active root.
+fn renew_root(ca: &mut CertificateAuthority, replaces: &str, root: CaRoot, index: u64) -> bool {
+    if ca.active_root().is_none_or(|active| active.id != replaces) {
+        return false;
+    }
+    // The intermediates of the secondaries now depend on the new certificate.
+    if let Some(holds) = ca.root_holds.remove(replaces) {
+        ca.root_holds.entry(root.id.clone()).or_default().extend(holds);
+    }
+    ca.roots.retain(|listed| listed.id != replaces && listed.id != root.id);
+    ca.roots.push(mark_root_active(root, index));
+    remove_unneeded_root_expiry_times(ca);
+    true
 }
 
 /// Removes expired roots. Returns whether anything changed.

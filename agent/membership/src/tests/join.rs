@@ -208,3 +208,26 @@ async fn wan_servers_join_datacenter_that_starts_later() {
     task.await.unwrap().unwrap();
     stop([a, b, c]).await;
 }
+
+#[tokio::test]
+async fn moved_server_rejoins_a_remembered_datacenter_until_it_is_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let start_in = async |datacenter: &str| {
+        let mut settings = settings(&format!("s.{datacenter}"));
+        settings.profile = Profile::Wan;
+        settings.snapshot = Some(directory.path().join(datacenter));
+        settings.tags.insert("dc".to_owned(), datacenter.to_owned());
+        Pool::start(settings).await.unwrap()
+    };
+    let (old, remote) = (start_in("dc1").await, start_in("dc2").await);
+    old.join(&[remote.local_address()]).await.unwrap();
+    old.shutdown().await;
+    let moved = start_in("dc1").await;
+    wait_for_status(&moved, "s.dc2", MemberStatus::Alive).await;
+    stop([moved, remote]).await;
+    for is_remembered in [true, false] {
+        let alone = start_in("dc1").await;
+        assert_eq!(alone.force_leave("s.dc2", false).await, is_remembered);
+        alone.shutdown().await;
+    }
+}

@@ -193,6 +193,16 @@ pub(super) fn may_sign_intermediates(pem: &str) -> Result<bool, CaError> {
     Ok(constraints.is_some_and(|it| it.value.ca && it.value.path_len_constraint != Some(0)))
 }
 
+/// Returns whether two certificates have the same subject and public key.
+pub(super) fn is_same_issuer(a_pem: &str, b_pem: &str) -> bool {
+    let identity = |pem: &str| {
+        let der = parse_pem_certificate(pem).ok()?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
+        Some([parsed.subject().as_raw(), parsed.public_key().raw].concat())
+    };
+    identity(a_pem).is_some_and(|a| Some(a) == identity(b_pem))
+}
+
 /// Copies the X.509 name `name`, preserving the ASN.1 string type of each attribute. Attributes
 /// that are neither UTF-8 nor ASCII are dropped.
 fn copy_x509_name(name: &X509Name<'_>) -> DistinguishedName {

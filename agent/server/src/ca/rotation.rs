@@ -1,12 +1,16 @@
-//! Applies a new CA configuration, and rotates the root if the configuration requires it.
+//! Applies a new CA configuration, and rotates or renews the root if necessary.
 
 use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
-use lictor_api::types::connect::BuiltinCaConfig;
-use lictor_core::{fsm::CaCommand, state::CertificateAuthority};
+use lictor_api::{
+    query::Consistency,
+    types::connect::{BuiltinCaConfig, CaRoot},
+};
+use lictor_core::{feature_level::ROOT_RENEWAL_LEVEL, fsm::CaCommand, state::CertificateAuthority};
+use rcgen::KeyPair;
 
 use super::{
     CaError, MeshCa, prune,
@@ -21,6 +25,7 @@ const MAX_INTERMEDIATES: usize = 3;
 impl MeshCa {
     /// Updates the CA configuration. A new private key, another provider or another root in Vault
     /// rotates the root. The old signing key cross-signs the new root unless `force` is set.
+    /// A root certificate without a key must belong to the current key.
     ///
     /// An invalid setting fails with [`CaError::Config`] and changes nothing.
     pub async fn update_ca_config(
@@ -43,26 +48,39 @@ impl MeshCa {
             }
             return Box::pin(self.configure_vault(&config, vault, force)).await;
         }
+        // A stale state could make a change look like a repetition.
+        self.server.barrier(Consistency::Consistent).await?;
         let stored = self.current_ca().await?;
+        let active = stored.active_root().ok_or(CaError::NotInitialized)?;
         let old = self.decrypt_signing_key(&stored);
-        let signs = |pem: &str| old.as_ref().is_ok_and(|old| pem == old.signing_key.expose());
+        let signs =
+            |pem: &str| old.as_ref().is_ok_and(|old| is_same_key(pem, old.signing_key.expose()));
         let key_pem = key_pem.filter(|pem| !signs(pem));
-        if key_pem.is_none() && stored.config.vault.is_none() {
-            self.propose(CaCommand::Configure { config }).await?;
+        let der = |pem: &str| roots::parse_pem_certificate(pem).ok();
+        let keeps_root = root_pem.is_none_or(|pem| der(pem) == der(&active.root_cert));
+        if key_pem.is_none() && keeps_root && stored.config.vault.is_none() {
+            if config != stored.config {
+                self.propose(CaCommand::Configure { config }).await?;
+            }
             return Ok(());
         }
         let cluster_id = &stored.cluster_id;
         let new = match (root_pem, key_pem) {
             (Some(root), Some(key)) => roots::adopt_external_root(cluster_id, root, key)?,
+            (Some(root), None) if !signs_with_intermediate(&stored) => {
+                roots::adopt_external_root(cluster_id, root, old?.signing_key.expose())?
+            }
             (Some(_), None) => return Err(CaError::Config("RootCert needs PrivateKey".to_owned())),
             (None, key) => roots::create_root(cluster_id, &config, key, SystemTime::now())?,
         };
         check_ca_chain(&stored.trust_domain(), &new.root.root_cert, &[])
             .map_err(CaError::Config)?;
+        check_successor(&stored, active, &new.root)?;
         self.activate_root(&stored, config, new, force).await
     }
 
-    /// Makes `new` the active root. The old signing key cross-signs it unless `force` is set.
+    /// Makes `new` the active root. The old signing key cross-signs it, unless `force` is set or
+    /// `new` renews the active root.
     pub(super) async fn activate_root(
         &self,
         stored: &Arc<CertificateAuthority>,
@@ -71,16 +89,66 @@ impl MeshCa {
         force: bool,
     ) -> Result<(), CaError> {
         let now = SystemTime::now();
-        if !force {
+        let renewed = stored.active_root().filter(|old| {
+            old.signing_key_id == new.root.signing_key_id
+                && roots::is_same_issuer(&old.root_cert, &new.root.root_cert)
+        });
+        if let Some(old) = renewed {
+            // Keep the cross-signed chain of a recent rotation.
+            let chain =
+                old.intermediate_certs.iter().skip(usize::from(signs_with_intermediate(stored)));
+            let is_valid = |pem: &&String| sign::pem_expiry(pem).is_ok_and(|end| end > now);
+            new.root.intermediate_certs.extend(chain.filter(is_valid).cloned());
+            new.root.intermediate_certs.truncate(MAX_INTERMEDIATES);
+        } else if !force {
             add_cross_signed_chain(&*self.decrypt_signing_key(stored)?, &mut new, now)?;
         }
         let id = new.root.id.clone();
         let (root, signing_key) = (new.root, self.encrypt_signing_key(new.key)?);
+        let level = self.server.store().snapshot().cluster.feature_level;
+        if let Some(old) = renewed.filter(|_| level >= ROOT_RENEWAL_LEVEL) {
+            let replaces = old.id.clone();
+            if !self.propose(CaCommand::RenewRoot { replaces, config, root, signing_key }).await? {
+                return Err(CaError::ConcurrentRotation);
+            }
+            tracing::info!(root = %id, "root certificate renewed");
+            return Ok(());
+        }
         let now = prune::unix_seconds(now);
         self.propose(CaCommand::Rotate { config, root, signing_key, now }).await?;
         tracing::info!(root = %id, "root certificate rotated");
         Ok(())
     }
+}
+
+fn is_same_key(a_pem: &str, b_pem: &str) -> bool {
+    let keys = KeyPair::from_pem(a_pem).ok().zip(KeyPair::from_pem(b_pem).ok());
+    keys.is_some_and(|(a, b)| a.public_key_raw() == b.public_key_raw())
+}
+
+fn signs_with_intermediate(ca: &CertificateAuthority) -> bool {
+    ca.config.vault.is_some() || ca.primary.is_some()
+}
+
+/// Rejects a root that is not valid now, or a renewal that would invalidate issued certificates.
+fn check_successor(ca: &CertificateAuthority, old: &CaRoot, new: &CaRoot) -> Result<(), CaError> {
+    let (start, end) = sign::pem_validity(&new.root_cert)?;
+    let is_renewal = roots::is_same_issuer(&old.root_cert, &new.root_cert);
+    let has_secondaries = ca.root_holds.contains_key(&old.id);
+    let problem = if !(start..end).contains(&SystemTime::now()) {
+        format!("is valid only from {} to {}", new.not_before, new.not_after)
+    } else if is_renewal && old.signing_key_id != new.signing_key_id {
+        format!(
+            "has the subject and key of the active root, so it needs the same subject key \
+             identifier {:?}",
+            old.signing_key_id
+        )
+    } else if is_renewal && has_secondaries && !roots::may_sign_intermediates(&new.root_cert)? {
+        "has the path length 0, but secondary datacenters need intermediates".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(CaError::Config(format!("RootCert {problem}")))
 }
 
 /// Adds the intermediates that let peers which trust only a recent root accept leaves of `new`.
@@ -139,3 +207,6 @@ pub(super) fn check_ca_config(config: &BuiltinCaConfig) -> Result<(), CaError> {
     let Some(vault) = &config.vault else { return Ok(()) };
     vault.validate(leaf, config.intermediate_cert_ttl.0).map_err(CaError::Config)
 }
+
+#[cfg(test)]
+mod tests;

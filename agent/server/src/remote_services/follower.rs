@@ -1,7 +1,7 @@
 //! The task that keeps one service of another datacenter up to date.
 //!
 //! INVARIANT: a failed stream never removes endpoints. Only the other datacenter does, or a change
-//! of trust domain.
+//! of trust domain. The empty servers of a primary that is being rebuilt remove none.
 
 use std::{
     collections::BTreeMap,
@@ -142,11 +142,12 @@ impl Followers {
 impl Follower {
     async fn run(&self) {
         let mut changes = self.shared.trust_domain.subscribe();
+        let mut last_index = 0;
         loop {
             let trust_domain = changes.borrow_and_update().clone();
             let follow = async {
                 match &trust_domain {
-                    Some(trust_domain) => self.follow(trust_domain).await,
+                    Some(trust_domain) => self.follow(trust_domain, &mut last_index).await,
                     None => pending().await,
                 }
             };
@@ -157,8 +158,9 @@ impl Follower {
         }
     }
 
-    /// Opens one stream, and publishes its messages until it ends.
-    async fn follow(&self, trust_domain: &str) {
+    /// Opens one stream, and publishes its messages until it ends. `last_index` belongs to the last
+    /// published view.
+    async fn follow(&self, trust_domain: &str, last_index: &mut u64) {
         let OpenStream { server, mut messages, mut view } = tokio::select! {
             // Boxed, so that a task with an open stream stays small.
             opened = Box::pin(self.open_with_retries(trust_domain)) => opened,
@@ -169,7 +171,12 @@ impl Follower {
             tracing::info!(datacenter, "receiving mesh endpoints from the datacenter");
         }
         loop {
-            self.publish(|_| Some(RemoteService::Current(view.catalog.mesh(None))));
+            if awaits_restore(&view, *last_index) && self.follows_primary() {
+                self.mark_stale();
+            } else {
+                *last_index = view.index;
+                self.publish(|_| Some(RemoteService::Current(view.catalog.mesh(None))));
+            }
             let Ok(Some(message)) = messages.message().await else { break };
             let Ok(next) = apply_message(&view, message) else { break };
             view = next;
@@ -180,11 +187,21 @@ impl Follower {
 
     async fn mark_stale_later(&self) -> OpenStream {
         sleep(STALE_AFTER).await;
+        self.mark_stale();
+        pending().await
+    }
+
+    fn mark_stale(&self) {
         self.publish(|known| match known {
             RemoteService::Current(mesh) => Some(RemoteService::Stale(mesh.clone())),
             RemoteService::Stale(_) | RemoteService::Unavailable(_) => None,
         });
-        pending().await
+    }
+
+    fn follows_primary(&self) -> bool {
+        let state = self.shared.store.snapshot();
+        let primary = state.ca.as_ref().and_then(|ca| ca.primary.as_ref());
+        primary.is_some_and(|primary| primary.datacenter == *self.key.datacenter)
     }
 
     async fn open_with_retries(&self, trust_domain: &str) -> OpenStream {
@@ -199,8 +216,9 @@ impl Follower {
             self.publish(|known| match known {
                 RemoteService::Unavailable(known) if *known == problem => None,
                 // During an upgrade, another server of the datacenter may have the new version.
+                // A rebuilt primary has another trust domain until its restore.
                 RemoteService::Current(_) | RemoteService::Stale(_)
-                    if problem != RemoteProblem::OtherTrustDomain =>
+                    if problem != RemoteProblem::OtherTrustDomain || self.follows_primary() =>
                 {
                     None
                 }
@@ -290,6 +308,11 @@ impl Follower {
             tracing::warn!(service, cause, fix, "mesh endpoints are not updated: {problem}");
         }
     }
+}
+
+/// Returns whether `view` is empty because its servers have lost their data.
+fn awaits_restore(view: &State, last_index: u64) -> bool {
+    view.index < last_index && view.restored_at() == 0 && view.catalog.nodes().next().is_none()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

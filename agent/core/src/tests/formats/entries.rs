@@ -98,6 +98,7 @@ variants! { authority, AUTHORITY, CaCommand:
     CaCommand::Follow(..) => "Ca.Follow",
     CaCommand::HoldRoot(..) => "Ca.HoldRoot",
     CaCommand::Recover(..) => "Ca.Recover",
+    CaCommand::RenewRoot { .. } => "Ca.RenewRoot",
 }
 variants! { session, SESSION, SessionCommand:
     SessionCommand::Create(_) => "Session.Create",

@@ -104,6 +104,13 @@ pub(super) fn all_commands() -> Vec<Command> {
     script.commands.push(Command::Ca(Box::new(CaCommand::Recover(backup))));
     let joined = ReplicationCommand::SetDatacenter { name: "dc3".to_owned(), is_known: true };
     script.commands.push(Command::Replication(Box::new(joined)));
+    let ca = script.state.ca.as_deref().unwrap().clone();
+    script.commands.push(Command::Ca(Box::new(CaCommand::RenewRoot {
+        replaces: "first".into(),
+        root: ca.roots[0].clone(),
+        config: ca.config,
+        signing_key: ca.signing_key,
+    })));
     script.commands
 }
 
@@ -308,7 +315,12 @@ fn push_restore_samples(script: &mut SampleCommandList) {
     let id = || "whole".to_owned();
     script.push(restore_command(RestoreCommand::Begin { id: id() }));
     script.push(restore_command(RestoreCommand::Part { id: id(), number: 0, data }));
-    script.push(restore_command(RestoreCommand::Commit { id: id(), length, checksum }));
+    script.push(restore_command(RestoreCommand::Commit {
+        id: id(),
+        length,
+        checksum,
+        kept: Vec::new(),
+    }));
 }
 
 fn push_catalog_samples(script: &mut SampleCommandList) {

@@ -139,7 +139,7 @@ fn failover_names_the_active_and_the_next_target() {
 }
 
 #[test]
-fn local_upstream_takes_precedence_and_ignores_the_calls_of_other_upstreams() {
+fn local_upstream_takes_precedence_and_warns_about_failing_calls_of_other_upstreams() {
     let mut facts = healthy_facts();
     declare(&mut facts, json!([upstream("dc2"), upstream("dc1")]));
     assert!(facts.upstream.is_plain());
@@ -150,9 +150,12 @@ fn local_upstream_takes_precedence_and_ignores_the_calls_of_other_upstreams() {
         "Status": "failing", "Recent": counts});
     let value = from_json(json!({"Rows": [row]}));
     facts.traffic = Ok(Some(Visible { value, is_filtered: false }));
-    assert_eq!(explain_summary(&facts), "web reaches db");
+    assert_eq!(
+        explain_summary(&facts),
+        "The mesh allows web to call db, but check this first: calls from web to db in datacenter \
+         dc3 fail"
+    );
     assert_has_text(&facts, "-upstream-datacenter dc2");
-    assert_has_text(&facts, "-upstream-datacenter dc3");
 }
 
 #[test]
