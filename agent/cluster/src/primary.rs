@@ -312,6 +312,17 @@ impl ProbedServer {
         Ok(self.client().follow(request).await?.into_inner())
     }
 
+    /// Opens the stream of ACL data.
+    pub async fn follow_acls(
+        &self,
+        token: &SecretHash,
+        with_tokens: bool,
+    ) -> Result<Streaming<v1::FollowAclsResponse>, Status> {
+        let (protocol_version, secret_hash) = (PROTOCOL_VERSION, Bytes::copy_from_slice(token));
+        let request = v1::FollowAclsRequest { protocol_version, secret_hash, with_tokens };
+        Ok(self.client().follow_acls(request).await?.into_inner())
+    }
+
     pub async fn get_roots(&self, request: v1::RootsRequest) -> Result<v1::RootsResponse, Status> {
         Ok(self.client().get_roots(request).await?.into_inner())
     }

@@ -504,7 +504,9 @@ async fn restoring_newer_state_format_stops_server() {
     let id = || "r".to_owned();
     propose(RestoreCommand::Begin { id: id() }).await.unwrap();
     propose(RestoreCommand::Part { id: id(), number: 0, data: newer.into() }).await.unwrap();
-    propose(RestoreCommand::Commit { id: id(), length, checksum }).await.unwrap_err();
+    propose(RestoreCommand::Commit { id: id(), length, checksum, kept: Vec::new() })
+        .await
+        .unwrap_err();
     let failure = timeout(TEST_TIMEOUT, consensus.failed()).await.unwrap();
     assert!(failure.to_string().contains("is newer than"), "{failure}");
     assert_eq!(count_test_keys(&store.snapshot()), 5);

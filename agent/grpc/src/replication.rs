@@ -3,6 +3,7 @@
 //! INVARIANT: the stream of config entries is never filtered by ACLs, because its receiver deletes
 //! every entry that is missing. A token either gets all entries or an error.
 
+mod acl_stream;
 mod shared_ca;
 
 use std::{sync::Arc, time::Duration};
@@ -36,7 +37,7 @@ use super::{
 /// Maximum wait for a leader. It is below the caller's timeout, so that the caller keeps the
 /// connection.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of concurrent streams. A secondary needs one, and another during a review.
+/// Maximum number of concurrent streams. A secondary needs two, and another during a review.
 const MAX_STREAMS: usize = 1024;
 
 pub(super) struct Replication {
@@ -141,6 +142,7 @@ impl Replication {
 
 impl replication_server::Replication for Replication {
     type FollowStream = ResponseStream<v1::FollowResponse>;
+    type FollowAclsStream = ResponseStream<v1::FollowAclsResponse>;
     type WatchEndpointsStream = ResponseStream<v1::WatchResponse>;
 
     fn describe<'a: 'b, 'b>(
@@ -155,6 +157,13 @@ impl replication_server::Replication for Replication {
         request: Request<v1::FollowRequest>,
     ) -> ResponseFuture<'b, Self::FollowStream> {
         self.handle_follow(request)
+    }
+
+    fn follow_acls<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::FollowAclsRequest>,
+    ) -> ResponseFuture<'b, Self::FollowAclsStream> {
+        self.handle_follow_acls(request)
     }
 
     fn resolve_global_token<'a: 'b, 'b>(

@@ -16,6 +16,7 @@ mod error;
 pub mod federation;
 mod progress;
 mod report;
+mod restore;
 pub mod review;
 mod secondary;
 pub mod wire;

@@ -25,7 +25,7 @@ use lictor_core::{
     feature_level::LARGE_STATE_LEVEL,
     fsm::{
         Command, RestoreCommand,
-        restore::{self, LEGACY_MAX_STATE_BYTES},
+        restore::{self, Kept, LEGACY_MAX_STATE_BYTES},
     },
     state::State,
 };
@@ -43,7 +43,7 @@ use crate::{
     archive::{
         self, ArchiveError, ArchiveMetadata, ArchivedRaftServer, UnpackedArchive, UploadedArchive,
     },
-    consul_import::{ACCEPT_WEAKER_SECURITY, ImportReport, ImportWarning},
+    consul_import::{ACCEPT_WEAKER_SECURITY, ImportReport, ImportWarning, RestoreResponse},
 };
 pub use schedule::save_snapshots_on_schedule;
 
@@ -162,12 +162,13 @@ impl Server {
         self: &Arc<Self>,
         archive: UploadedArchive,
         weaker_security: WeakerSecurity,
-    ) -> Result<Vec<ImportWarning>, SnapshotError> {
+        mut kept: Vec<Kept>,
+    ) -> Result<RestoreResponse, SnapshotError> {
         let (server, runtime) = (self.clone(), Handle::current());
         let restore_guard = self.restore_lock.clone().lock_owned().await;
         let client_gone = CancellationToken::new();
         let _client = client_gone.clone().drop_guard();
-        let restore = move || -> Result<Vec<ImportWarning>, SnapshotError> {
+        let restore = move || -> Result<RestoreResponse, SnapshotError> {
             let _restore_guard = restore_guard;
             // Decode the state only to verify it. Each server decodes it again from the log.
             let UnpackedArchive { meta, state, import } =
@@ -175,6 +176,12 @@ impl Server {
             let risks = import.as_ref().map(ImportReport::security_warnings).unwrap_or_default();
             if weaker_security == WeakerSecurity::Refuse && !risks.is_empty() {
                 return Err(SnapshotError::WeakerSecurity(risks));
+            }
+            // An independent secondary may return to its own root, which undoes `follow-ca`.
+            if !kept.contains(&Kept::Entries)
+                && state.ca.as_ref().is_some_and(|ca| ca.primary.is_none())
+            {
+                kept.retain(|it| *it != Kept::Ca);
             }
             let (level, source) = if import.is_some() {
                 let level = restore::import_feature_level(&state);
@@ -189,14 +196,15 @@ impl Server {
                     snapshot = meta.id,
                     "snapshot not restored: the client disconnected"
                 );
-                return Ok(Vec::new());
+                return Ok(RestoreResponse::default());
             }
-            runtime.block_on(server.apply_restore(&meta, level, source))?;
+            runtime.block_on(server.apply_restore(&meta, level, source, &kept))?;
             let warnings = import.map(|report| report.warnings()).unwrap_or_default();
             for warning in &warnings {
                 tracing::warn!(snapshot = meta.id, "Consul snapshot: {warning}");
             }
-            Ok(warnings)
+            let kept = kept.iter().map(|it| it.description().to_owned()).collect();
+            Ok(RestoreResponse { warnings, kept, replication_warning: None })
         };
         let restored = task::spawn_blocking(restore).await;
         restored.map_err(|panic| ArchiveError::Read(io::Error::other(panic)))?
@@ -221,12 +229,13 @@ impl Server {
         meta: &ArchiveMetadata,
         level: u32,
         source: RestoreSource,
+        kept: &[Kept],
     ) -> Result<(), SnapshotError> {
         let is_large = meta.size > LEGACY_MAX_STATE_BYTES;
         self.wait_for_feature_level(level.max(if is_large { LARGE_STATE_LEVEL } else { 0 }))
             .await?;
         let (id, before) = (Uuid::new_v4().to_string(), self.store().snapshot().restored_at());
-        let mut restored = self.replicate_and_commit_restore(&id, source).await;
+        let mut restored = self.replicate_and_commit_restore(&id, source, kept).await;
         // The restore may have been committed even though the response timed out. The command that
         // abandons the restore comes later in the Raft log. Once that command is applied, the local
         // state shows whether the restore succeeded.
@@ -267,6 +276,7 @@ impl Server {
         &self,
         id: &str,
         source: RestoreSource,
+        kept: &[Kept],
     ) -> Result<(), SnapshotError> {
         let step = async |step: RestoreCommand| self.propose(Command::Restore(step)).await;
         let id = || id.to_owned();
@@ -287,7 +297,8 @@ impl Server {
             step(RestoreCommand::Part { id: id(), number, data }).await?;
             number += 1;
         }
-        step(RestoreCommand::Commit { id: id(), length, checksum: checksum.finalize() }).await?;
+        let (checksum, kept) = (checksum.finalize(), kept.to_vec());
+        step(RestoreCommand::Commit { id: id(), length, checksum, kept }).await?;
         Ok(())
     }
 }

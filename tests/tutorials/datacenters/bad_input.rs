@@ -269,9 +269,8 @@ fn snapshot_restores_end_with_the_entries_of_the_primary() {
     primary.write(&intention("cache", "deny"));
     secondary.wait_for_entries_of(&primary);
 
-    // The primary does not change, so the secondary must detect its outdated copy by itself.
-    secondary.must_run("snapshot restore backup.snap");
-    secondary.wait_for_entries_of(&primary);
+    let output = secondary.must_run("snapshot restore backup.snap");
+    assert!(output.contains("primary datacenter: config entries and intentions"), "{output}");
     assert!(secondary.allows("db") && !secondary.allows("cache"));
 
     primary.must_run("snapshot restore backup.snap");

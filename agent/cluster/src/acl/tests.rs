@@ -59,7 +59,7 @@ impl Cluster {
         for step in [
             RestoreCommand::Begin { id: id() },
             RestoreCommand::Part { id: id(), number: 0, data: data.into() },
-            RestoreCommand::Commit { id: id(), length, checksum },
+            RestoreCommand::Commit { id: id(), length, checksum, kept: Vec::new() },
         ] {
             self.apply_any(Command::Restore(step));
         }

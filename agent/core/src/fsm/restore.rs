@@ -16,6 +16,7 @@
 //!   before the restore, so all blocking queries return.
 
 mod kubernetes;
+mod secondary;
 
 use std::sync::Arc;
 
@@ -28,8 +29,8 @@ use crate::{
     feature_level::{
         CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, GATEWAY_API_LEVEL, LARGE_STATE_LEVEL,
         OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL,
-        REBUILD_LEVEL, REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL,
-        WRITTEN_FORM_LEVEL,
+        REBUILD_LEVEL, REPLICATION_LEVEL, SECONDARY_RESTORE_LEVEL, SERVICE_ROUTES_LEVEL,
+        SHARED_CA_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
         GatewayRecords, ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
@@ -38,6 +39,7 @@ use crate::{
         watch::{Change, ChangedTopics},
     },
 };
+pub use secondary::Kept;
 
 /// Maximum size of a snapshot to restore while the cluster's feature level is below
 /// [`LARGE_STATE_LEVEL`]. Older servers reject chunks beyond this size, so a larger snapshot would
@@ -66,6 +68,9 @@ pub enum RestoreCommand {
         length: u64,
         /// CRC-32 of the whole snapshot.
         checksum: u32,
+        /// Ignored below [`SECONDARY_RESTORE_LEVEL`].
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        kept: Vec<Kept>,
     },
     /// Cancel the restore and discard the snapshot chunks received so far.
     Abandon { id: String },
@@ -126,8 +131,8 @@ pub(super) fn apply(
         RestoreCommand::Part { id, number, data } => {
             append_snapshot_chunk(state, &id, number, data)
         }
-        RestoreCommand::Commit { id, length, checksum } => {
-            commit_restore(state, &id, length, checksum, touched)
+        RestoreCommand::Commit { id, length, checksum, kept } => {
+            commit_restore(state, &id, length, checksum, &kept, touched)
         }
         RestoreCommand::Abandon { id } => {
             state.staging.take_if(|staging| staging.id == id);
@@ -165,6 +170,7 @@ fn commit_restore(
     id: &str,
     length: u64,
     checksum: u32,
+    kept: &[Kept],
     touched: &mut ChangedTopics,
 ) -> Result<(), Rejection> {
     let staging = state.staging.take_if(|staging| staging.id == id).ok_or(Rejection::NoRestore)?;
@@ -179,6 +185,9 @@ fn commit_restore(
     })?;
     if saved.index > MAX_SNAPSHOT_INDEX {
         return Err(Rejection::Unrestorable(format!("its index {} is too high", saved.index)));
+    }
+    if state.cluster.feature_level >= SECONDARY_RESTORE_LEVEL {
+        secondary::keep(&mut saved, state, kept);
     }
     // Restoring a snapshot must not make the certificate of a terminated pod valid again, so keep
     // the current list of revoked pods. Also keep the longest leaf certificate lifetime, because

@@ -126,7 +126,7 @@ mod tests {
             for command in [
                 RestoreCommand::Begin { id: id() },
                 RestoreCommand::Part { id: id(), number: 0, data },
-                RestoreCommand::Commit { id: id(), length, checksum },
+                RestoreCommand::Commit { id: id(), length, checksum, kept: Vec::new() },
             ] {
                 assert_eq!(self.apply(Command::Restore(command)), Response::Done);
             }

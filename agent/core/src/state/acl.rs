@@ -7,10 +7,11 @@
 //! INVARIANT: token secrets, policy names and role names are unique.
 
 mod auth_method;
+pub mod shared;
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use lictor_api::{
     Secret,
     types::acl::{
@@ -40,6 +41,8 @@ pub struct StoredToken {
 pub struct Acl {
     pub(super) tokens: OrdMap<Arc<str>, Arc<StoredToken>>,
     secrets: OrdMap<SecretHash, Arc<str>>,
+    /// The expiry time and accessor ID of each expiring token.
+    expiries: OrdSet<(u64, Arc<str>)>,
     pub(super) policies: OrdMap<Arc<str>, Arc<Policy>>,
     policy_names: OrdMap<Arc<str>, Arc<str>>,
     pub(super) roles: OrdMap<Arc<str>, Arc<Role>>,
@@ -83,14 +86,13 @@ impl Acl {
 
     /// Returns the accessor IDs of the tokens that have expired at `now`, in Unix seconds.
     pub fn expired(&self, now: u64) -> Vec<String> {
-        let tokens = self.tokens.values();
-        let expired = tokens.filter(|stored| stored.expires.is_some_and(|end| end <= now));
-        expired.map(|stored| stored.token.accessor_id.clone()).collect()
+        let expired = self.expiries.iter().take_while(|(end, _)| *end <= now);
+        expired.map(|(_, accessor)| accessor.to_string()).collect()
     }
 
     /// Returns whether any token has an expiry time.
     pub fn has_expiring_tokens(&self) -> bool {
-        self.tokens.values().any(|stored| stored.expires.is_some())
+        !self.expiries.is_empty()
     }
 
     pub fn policy(&self, id: &str) -> Option<Arc<Policy>> {
@@ -156,6 +158,10 @@ impl Acl {
         let accessor: Arc<str> = Arc::from(stored.token.accessor_id.as_str());
         if let Some(old) = self.tokens.get(&accessor) {
             self.secrets.remove(&old.secret_hash);
+            self.expiries.remove(&(old.expires.unwrap_or(0), accessor.clone()));
+        }
+        if let Some(end) = stored.expires {
+            self.expiries.insert((end, accessor.clone()));
         }
         self.secrets.insert(stored.secret_hash, accessor.clone());
         change.touch(Topic::AclToken(accessor.clone()));
@@ -167,6 +173,7 @@ impl Acl {
     pub(crate) fn delete_token(&mut self, change: &mut Change<'_>, accessor: &str) -> bool {
         let Some(old) = self.tokens.remove(accessor) else { return false };
         self.secrets.remove(&old.secret_hash);
+        self.expiries.remove(&(old.expires.unwrap_or(0), Arc::<str>::from(accessor)));
         change.touch(Topic::AclToken(accessor.into()));
         self.record_change(change);
         true
@@ -235,6 +242,7 @@ impl Acl {
         let accessor = |stored: &Arc<StoredToken>| id(&stored.token.accessor_id);
         Self {
             secrets: tokens.iter().map(|row| (row.secret_hash, accessor(row))).collect(),
+            expiries: tokens.iter().filter_map(|row| Some((row.expires?, accessor(row)))).collect(),
             tokens: tokens.into_iter().map(|row| (accessor(&row), row)).collect(),
             policy_names: policies.iter().map(|row| (id(&row.name), id(&row.id))).collect(),
             policies: policies.into_iter().map(|row| (id(&row.id), row)).collect(),

@@ -42,8 +42,8 @@ pub(super) async fn save(cx: Context, request: Request) -> Result<Response, Http
     Ok(response.with_header("content-type", "application/x-gzip").with_meta(&meta))
 }
 
-/// `PUT /v1/snapshot`: restores an archive on all servers. The response has a body only if records
-/// of a Consul snapshot have warnings. `?accept-weaker-security` allows the loss of restrictions.
+/// `PUT /v1/snapshot`: restores an archive on all servers. The response has a body only if there
+/// are warnings or kept data. `?accept-weaker-security` allows the loss of restrictions.
 pub(super) async fn restore(cx: Context, request: Request) -> Result<Response, HttpError> {
     cx.authorize(&Access::Snapshot)?;
     let archive = match &request.archive {
@@ -56,9 +56,14 @@ pub(super) async fn restore(cx: Context, request: Request) -> Result<Response, H
         }
         _ => WeakerSecurity::Refuse,
     };
-    let warnings = cx.server()?.restore_snapshot(archive, weaker_security).await?;
-    if warnings.is_empty() {
+    let (kept, replication_warning) = match cx.agent.secondary() {
+        Some(secondary) => secondary.plan_restore().await?,
+        None => (Vec::new(), None),
+    };
+    let restored = cx.server()?.restore_snapshot(archive, weaker_security, kept).await?;
+    let response = RestoreResponse { replication_warning, ..restored };
+    if response == RestoreResponse::default() {
         return Ok(Response::empty(StatusCode::OK));
     }
-    Response::json(&RestoreResponse { warnings })
+    Response::json(&response)
 }

@@ -63,11 +63,17 @@ impl fmt::Display for ImportWarning {
     }
 }
 
-/// The response to the restore of a snapshot that Consul saved.
+/// The response to a snapshot restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RestoreResponse {
     pub warnings: Vec<ImportWarning>,
+    /// The data of the primary datacenter that a secondary has kept.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<String>,
+    /// Set if a secondary could not keep that data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replication_warning: Option<String>,
 }
 
 /// The number and the encoded size of the records of one type.

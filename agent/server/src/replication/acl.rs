@@ -2,65 +2,48 @@
 //! replication"). With `acl.enable_token_replication`, global tokens are replicated too. Without
 //! `acl.tokens.replication`, each datacenter keeps its own ACL data.
 //!
-//! The leader fetches the primary's lists with a blocking query, computes the differences with the
-//! pure function [`plan_acl_changes`], and applies them. Every sync is a full comparison, so no
-//! state is needed to recover from an interruption.
+//! The leader receives updates while it applies earlier ones, so a deletion overtakes pending
+//! writes. Each connection starts with a full comparison, so an interruption needs no saved state.
 //!
-//! INVARIANT: this datacenter's local tokens are never modified. The primary's local tokens appear
-//! in its list but are not stored. Built-in objects are not stored as records.
+//! INVARIANT: local tokens are neither copied nor modified.
 
+mod lists;
 mod plan;
+mod wire;
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::{Method, StatusCode};
+use futures_util::future::join_all;
 use jiff::Timestamp;
-use lictor_api::{
-    mesh::ACL_TOKEN,
-    types::acl::{HIDDEN_SECRET, Policy, PolicyListStub, Role, Token},
-    wire,
-};
-use lictor_cluster::{
-    acl,
-    message::{Peer, Request},
-    primary::{ProbedServer, identity},
-};
+use lictor_cluster::primary::{ProbedServer, identity};
 use lictor_core::{
     feature_level::REPLICATION_LEVEL,
-    fsm::{AclCommand, Command, ReplicationCommand},
-    state::{State, acl::StoredToken, replication::Position},
+    fsm::{Command, ReplicationCommand},
+    state::State,
 };
 use lictor_runtime::backoff::Backoff;
-use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep};
-use tonic::Status;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
+use tonic::{Code, Status};
 
-use super::{Secondary, error::ReplicationError};
+use super::{Secondary, entries::MESSAGE_TIMEOUT, error::ReplicationError};
 use crate::ServerError;
-use plan::{PrimaryAclData, plan_acl_changes, shared_ids};
+use plan::{Batch, Plan};
+pub use wire::Encoder;
+use wire::Update;
 
-/// Wait time of the blocking query that watches the primary datacenter for ACL changes.
-const BLOCKING_QUERY_WAIT: Duration = Duration::from_secs(5);
-/// Time after which a missing sync counts as lag. It covers the jitter of the blocking query.
+/// Time after which a missing update counts as lag. It covers an older primary's blocking query.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(7);
-/// Interval of comparisons while the primary does not change. They undo local changes.
+/// Interval of full comparisons, which undo local changes. They cause no traffic.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(60);
-/// The pause after a sync is this many times its duration, which limits the load on the primary.
-const PAUSE_FACTOR: u32 = 3;
-const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// Delay between two replicated ACL changes. The delay limits replication to 100 writes per second,
-/// so that replication does not starve client writes.
-const DELAY_BETWEEN_ACL_WRITES: Duration = Duration::from_millis(10);
+/// Pause after a batch of writes, so that replication does not starve client writes.
+const WRITE_PAUSE: Duration = Duration::from_millis(10);
+/// Maximum number of updates that arrive during one batch.
+const MAX_QUEUED_UPDATES: usize = 256;
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-
-/// A complete comparison with the primary's ACL data at `index`.
-#[derive(Clone, Copy)]
-struct Comparison {
-    index: u64,
-    time: Instant,
-}
 
 impl Secondary {
     /// Copies the primary's ACL data once a replication token is set. Never returns.
@@ -72,13 +55,12 @@ impl Secondary {
         }
         let _running = self.progress.acls.start();
         let mut backoff = Backoff::new(MIN_RETRY_INTERVAL, MAX_RETRY_INTERVAL);
-        let mut seen = None;
         loop {
             let interruption = self.interruption();
-            seen = tokio::select! {
-                () = interruption => None,
-                seen = Box::pin(self.sync_or_back_off(seen, &mut backoff)) => seen,
-            };
+            tokio::select! {
+                () = interruption => {}
+                () = Box::pin(self.sync_or_back_off(&mut backoff)) => {}
+            }
         }
     }
 
@@ -89,185 +71,139 @@ impl Secondary {
         is_first_sync
             && self.acl.is_enabled()
             && self.acl.tokens().replication_token().is_some()
-            && !shared_ids(&state.acl, self.replicates_tokens).is_empty()
+            && !state.acl.shared_ids(self.replicates_tokens).is_empty()
     }
 
-    /// Runs one sync, and pauses after a failure.
-    async fn sync_or_back_off(
-        &self,
-        seen: Option<Comparison>,
-        backoff: &mut Backoff,
-    ) -> Option<Comparison> {
-        match self.sync_acls(seen).await {
-            Ok(comparison) => {
-                backoff.reset_delay();
-                comparison
-            }
+    async fn sync_or_back_off(&self, backoff: &mut Backoff) {
+        let mut has_synced = false;
+        let result = self.sync_acls(&mut has_synced).await;
+        if has_synced {
+            backoff.reset_delay();
+        }
+        match result {
+            // A server that stops is no failure if another one responds.
+            Err(ReplicationError::Connection(_)) if has_synced => {}
+            Ok(()) => {}
             Err(error) => {
                 if let Some(failure) = self.progress.acls.fail(&error) {
                     tracing::warn!(target: "agent.server.replication.acl", primary = self.primary.datacenter(), error = failure.message, fix = failure.fix, "failed to replicate ACLs, retrying");
                 }
-                self.pause(backoff.next_pause()).await;
-                None
             }
         }
+        self.pause(backoff.next_pause()).await;
     }
 
-    /// Waits until the primary's ACL data changes after `seen` or the blocking query times out,
-    /// then copies that data. Returns `None` if it must be compared again at once.
-    async fn sync_acls(
-        &self,
-        seen: Option<Comparison>,
-    ) -> Result<Option<Comparison>, ReplicationError> {
+    /// Follows one server of the primary until an error occurs.
+    async fn sync_acls(&self, has_synced: &mut bool) -> Result<(), ReplicationError> {
         let primary = self.connect().await?;
-        let (after, wait) = (seen.map_or(0, |it| it.index), BLOCKING_QUERY_WAIT.as_secs());
-        let path = format!("/v1/acl/policies?index={after}&wait={wait}s");
-        let (index, stubs) = match self.get(&primary, &path, BLOCKING_QUERY_WAIT).await {
-            // A server that stops is no failure if another one responds.
-            Err(ReplicationError::Connection(_)) if seen.is_some() => return Ok(None),
-            listed => listed?,
-        };
-        if seen.is_some_and(|it| it.index == index && it.time.elapsed() < COMPARISON_INTERVAL) {
-            self.progress.acls.confirm(index, CONFIRMATION_INTERVAL);
-            return Ok(seen);
+        let (sender, updates) = mpsc::channel(MAX_QUEUED_UPDATES);
+        tokio::select! {
+            result = Box::pin(self.receive_acls(&primary, &sender)) => result,
+            result = Box::pin(self.apply_acls(&primary, updates, has_synced)) => result,
         }
-        let time = Instant::now();
-        let data = self.fetch_acl_data(&primary, stubs).await?;
-        let state = self.server.store().snapshot();
-        // The command that accepts the primary needs both datacenters to be upgraded.
-        let is_recorded =
-            primary.description.is_some() && state.cluster.feature_level >= REPLICATION_LEVEL;
-        if is_recorded && self.has_own_acl_data(&state) && data.is_unrelated_to(&state.acl) {
-            return Err(ReplicationError::OwnAclData);
-        }
-        let now = u64::try_from(Timestamp::now().as_second()).unwrap_or(0);
-        let changes = plan_acl_changes(&state.acl, data, now);
-        let pause = MAX_PAUSE.min(time.elapsed() * PAUSE_FACTOR);
-        let is_complete = self.apply_acl_changes(changes).await?;
-        if is_complete {
-            self.progress.acls.confirm(index, CONFIRMATION_INTERVAL);
-        }
-        let copied = state.replication.acls;
-        if is_complete && is_recorded && (copied.index != index || copied.epoch == 0) {
-            self.record_acl_position(&primary, index).await?;
-        }
-        drop(state);
-        sleep(if is_complete { pause } else { MAX_PAUSE }).await;
-        Ok(is_complete.then_some(Comparison { index, time }))
     }
 
-    async fn record_acl_position(
+    async fn receive_acls(
         &self,
         primary: &ProbedServer,
-        index: u64,
+        updates: &mpsc::Sender<Update>,
     ) -> Result<(), ReplicationError> {
-        let description = primary.describe([0, index]).await;
-        let description = description.map_err(|status| connection_error(&status))?;
-        let position = Position { index, epoch: description.copied_acl_epoch.unwrap_or(0) };
-        let (primary, has_tokens) = (identity(&description), self.replicates_tokens);
-        self.commit(ReplicationCommand::RecordAcls { primary, position, has_tokens }).await?;
-        Ok(())
+        let token = self.token_hash();
+        let opened =
+            timeout(MESSAGE_TIMEOUT, primary.follow_acls(&token, self.replicates_tokens)).await;
+        let opened =
+            opened.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")));
+        if opened.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
+            return Box::pin(self.poll_acl_lists(primary, updates)).await;
+        }
+        let mut stream = opened.map_err(|status| self.stream_error(&status))?;
+        loop {
+            let message = self.next_message(&mut stream).await?;
+            let update = wire::decode(&message).map_err(ReplicationError::UndecodableAcls)?;
+            if updates.send(update).await.is_err() {
+                return Ok(());
+            }
+        }
     }
 
-    async fn fetch_acl_data(
+    async fn apply_acls(
         &self,
         primary: &ProbedServer,
-        stubs: Vec<PolicyListStub>,
-    ) -> Result<PrimaryAclData, ReplicationError> {
-        let (_, roles): (_, Vec<Role>) = self.get(primary, "/v1/acl/roles", Duration::ZERO).await?;
-        let mut tokens = None;
-        if self.replicates_tokens {
-            let (_, all): (_, Vec<Token>) =
-                self.get(primary, "/v1/acl/tokens", Duration::ZERO).await?;
-            let global = all.into_iter().filter(|token| !token.local);
-            tokens = Some(global.map(to_stored_token).collect::<Result<_, _>>()?);
-        }
-        let state = self.server.store().snapshot();
-        let mut policies = Vec::with_capacity(stubs.len());
-        for stub in stubs {
-            // Fetch a policy's rules only if its hash differs from the hash of the local copy.
-            policies.push(match state.acl.policy(&stub.id).filter(|own| own.hash == stub.hash) {
-                Some(own) => Policy::clone(&own),
-                None => {
-                    let path = format!("/v1/acl/policy/{}", stub.id);
-                    self.get::<Policy>(primary, &path, Duration::ZERO).await?.1
+        mut updates: mpsc::Receiver<Update>,
+        has_synced: &mut bool,
+    ) -> Result<(), ReplicationError> {
+        let (mut plan, mut compare_at, mut rejected) = (Plan::default(), Instant::now(), None);
+        loop {
+            let state = self.server.store().snapshot();
+            while let Ok(update) = updates.try_recv() {
+                plan.receive(&state.acl, update);
+            }
+            // The command that accepts the primary needs both datacenters to be upgraded.
+            let description = primary
+                .description
+                .as_ref()
+                .filter(|_| state.cluster.feature_level >= REPLICATION_LEVEL);
+            let has_tokens = self.replicates_tokens;
+            if plan.position.is_some() && Instant::now() >= compare_at {
+                if description.is_some()
+                    && self.has_own_acl_data(&state)
+                    && plan.is_unrelated_to(&state.acl, has_tokens)
+                {
+                    return Err(ReplicationError::OwnAclData);
                 }
-            });
+                plan.compare_all(&state.acl, has_tokens);
+                compare_at = Instant::now() + COMPARISON_INTERVAL;
+            }
+            let now = u64::try_from(Timestamp::now().as_second()).unwrap_or(0);
+            let (batch, copied) = (plan.next_batch(&state.acl, now), state.replication.acls);
+            drop(state);
+            if !batch.is_empty() {
+                rejected = self.apply_acl_batch(&mut plan, batch).await?.or(rejected);
+                continue;
+            }
+            if let Some(error) = rejected.take() {
+                return Err(ReplicationError::Server(error));
+            }
+            if let Some(position) = plan.position {
+                self.progress.acls.confirm(position.index, CONFIRMATION_INTERVAL);
+                *has_synced = true;
+                if let Some(primary) = description.filter(|_| position != copied).map(identity) {
+                    self.commit(ReplicationCommand::RecordAcls { primary, position, has_tokens })
+                        .await?;
+                }
+            }
+            let Some(update) = updates.recv().await else { return Ok(()) };
+            plan.receive(&self.server.store().snapshot().acl, update);
         }
-        Ok(PrimaryAclData { policies, roles, tokens })
     }
 
-    /// Returns false if a concurrent write made a change ineffective.
-    async fn apply_acl_changes(&self, changes: Vec<AclCommand>) -> Result<bool, ServerError> {
-        let (mut rejected, mut is_complete) = (None, true);
-        for (position, change) in changes.into_iter().enumerate() {
-            if position > 0 {
-                sleep(DELAY_BETWEEN_ACL_WRITES).await;
-            }
-            match self.server.propose(Command::Acl(change)).await {
-                // One rejected record must not block the remaining changes.
+    /// Returns a rejection as a value, because one record must not block the remaining changes.
+    async fn apply_acl_batch(
+        &self,
+        plan: &mut Plan,
+        batch: Batch,
+    ) -> Result<Option<ServerError>, ServerError> {
+        let (mut ids, mut proposals, mut rejected) = (Vec::new(), Vec::new(), None);
+        for (id, command) in batch {
+            ids.push(id);
+            proposals.push(self.server.propose(Command::Acl(command)));
+        }
+        let results = join_all(proposals).await;
+        for (id, result) in ids.iter().zip(results) {
+            match result {
+                Ok(_) => {}
                 Err(error @ ServerError::Rejected(_)) => {
-                    rejected.get_or_insert(error);
+                    plan.skip(id);
+                    rejected = Some(error);
                 }
-                applied => is_complete &= applied?,
+                Err(error) => return Err(error),
             }
         }
-        rejected.map_or(Ok(is_complete), Err)
-    }
-
-    /// Sends a GET request to the primary datacenter, and returns the response's index and decoded
-    /// body. `longest_wait` is the maximum time that the request may block.
-    async fn get<T: DeserializeOwned>(
-        &self,
-        primary: &ProbedServer,
-        path: &str,
-        longest_wait: Duration,
-    ) -> Result<(u64, T), ReplicationError> {
-        let head = http::Request::builder().method(Method::GET).uri(path);
-        let token = self.acl.tokens().replication_token().unwrap_or_default();
-        let head = head.header(ACL_TOKEN, token.expose()).body(());
-        let (head, ()) =
-            head.map_err(|_| ReplicationError::InvalidRequest(path.to_owned()))?.into_parts();
-        let request = Request::new(head, Bytes::new(), Peer::Unix);
-        let request = request.map_err(|_| ReplicationError::InvalidRequest(path.to_owned()))?;
-        let response = primary.http(&request, longest_wait).await;
-        let response = response.map_err(|status| connection_error(&status))?;
-        if !response.status.is_success() {
-            let text = String::from_utf8_lossy(&response.body).into_owned();
-            let (path, status) = (path.to_owned(), response.status.as_u16());
-            return Err(match response.status {
-                StatusCode::FORBIDDEN => ReplicationError::Denied(text),
-                _ => ReplicationError::Refused { path, status, text },
-            });
+        if !plan.has_deletions() {
+            sleep(WRITE_PAUSE).await;
         }
-        let index = response.headers.get("x-consul-index").and_then(|index| index.to_str().ok());
-        let read = wire::from_slice(&response.body).map_err(|source| {
-            ReplicationError::UndecodableResponse { path: path.to_owned(), source }
-        })?;
-        Ok((index.and_then(|index| index.parse().ok()).unwrap_or(0), read))
+        Ok(rejected)
     }
-}
-
-fn connection_error(status: &Status) -> ReplicationError {
-    ReplicationError::Connection(status.message().to_owned())
-}
-
-fn to_stored_token(token: Token) -> Result<StoredToken, ReplicationError> {
-    if token.secret_id.expose() == HIDDEN_SECRET {
-        return Err(ReplicationError::Denied("the token lacks permission 'acl:write'".to_owned()));
-    }
-    let expires = match &token.expiration_time {
-        None => None,
-        Some(time) => {
-            let parsed: Result<Timestamp, _> = time.parse();
-            let end = parsed.map_err(|_| ReplicationError::InvalidExpirationTime {
-                accessor: token.accessor_id.clone(),
-                time: time.clone(),
-            })?;
-            Some(u64::try_from(end.as_second()).unwrap_or(0))
-        }
-    };
-    Ok(StoredToken { secret_hash: acl::hash(token.secret_id.expose()), token, expires })
 }
 
 #[cfg(test)]

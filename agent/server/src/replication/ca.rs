@@ -44,9 +44,8 @@ struct CaFollower<'a> {
     authority: &'a MeshCa,
     initial: &'a BuiltinCaConfig,
     backoff: Backoff,
-    /// Half of the remaining life of the last intermediate that this task requested. An intermediate
-    /// that ends with its root may be past its midpoint at once, and must not be renewed in a loop.
-    earliest_renewal: SystemTime,
+    /// The last intermediate that this task requested, and the time of its arrival.
+    last_renewal: Option<(Validity, SystemTime)>,
 }
 
 impl Secondary {
@@ -58,7 +57,7 @@ impl Secondary {
             authority,
             initial,
             backoff: Backoff::new(MIN_RETRY_INTERVAL, MAX_RETRY_INTERVAL),
-            earliest_renewal: SystemTime::UNIX_EPOCH,
+            last_renewal: None,
         };
         loop {
             self.wait_until_own_root_is(false).await;
@@ -249,20 +248,25 @@ impl CaFollower<'_> {
             return Err(error);
         }
         let state = self.secondary.server.store().snapshot();
-        if let Some(validity) = state.ca.as_deref().and_then(Validity::of) {
-            self.earliest_renewal =
-                Validity { start: SystemTime::now(), ..validity }.renewal_time();
-        }
+        self.last_renewal =
+            state.ca.as_deref().and_then(Validity::of).map(|it| (it, SystemTime::now()));
         tracing::info!(target: "agent.server.replication.ca", root = roots.active_root_id, "the primary datacenter signed a new intermediate certificate");
         Ok(())
     }
 
     fn time_until_renewal(&self, ca: Option<&CertificateAuthority>) -> Duration {
         let Some(validity) = ca.and_then(Validity::of) else { return Duration::ZERO };
-        // `earliest_renewal` may belong to another intermediate if a snapshot was restored.
-        let due = validity.renewal_time().max(self.earliest_renewal.min(validity.end));
+        let due = renewal_time(validity, self.last_renewal);
         due.duration_since(SystemTime::now()).unwrap_or_default()
     }
+}
+
+/// An intermediate that ends with its root may arrive past its midpoint. It gets half of its
+/// remaining life, which prevents a renewal loop. A restored intermediate gets no such delay.
+fn renewal_time(validity: Validity, last_renewal: Option<(Validity, SystemTime)>) -> SystemTime {
+    let arrival = last_renewal.filter(|(renewed, _)| *renewed == validity);
+    let start = arrival.map_or(validity.start, |(_, time)| time.max(validity.start));
+    Validity { start, ..validity }.renewal_time()
 }
 
 /// Checks that the roots continue this datacenter's CA. They do if they have its trust domain, and
@@ -286,4 +290,19 @@ fn primary_of(server: &ProbedServer) -> Result<PrimaryCluster, ReplicationError>
 
 fn trust_domain(roots: &v1::RootsResponse) -> String {
     format!("{}.consul", roots.trust_domain_id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restored_intermediate_is_renewed_at_its_own_midpoint() {
+        let hour = |n: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(n * 3600);
+        let restored = Validity { start: hour(0), end: hour(100) };
+        let newer = Validity { start: hour(50), end: hour(150) };
+        let last_renewal = Some((newer, hour(120)));
+        assert_eq!(renewal_time(restored, last_renewal), restored.renewal_time());
+        assert!(renewal_time(newer, last_renewal) > hour(120));
+    }
 }

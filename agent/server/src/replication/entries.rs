@@ -24,7 +24,7 @@ pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a missing heartbeat counts as lag.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(1500);
 /// Timeout for one message, which may be large. HTTP/2 pings detect a lost connection sooner.
-const MESSAGE_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(120);
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -125,10 +125,10 @@ impl Secondary {
         Ok((description, stream.map_err(|status| self.stream_error(&status))?))
     }
 
-    pub(super) async fn next_message(
+    pub(super) async fn next_message<T>(
         &self,
-        stream: &mut Streaming<v1::FollowResponse>,
-    ) -> Result<v1::FollowResponse, ReplicationError> {
+        stream: &mut Streaming<T>,
+    ) -> Result<T, ReplicationError> {
         match timeout(MESSAGE_TIMEOUT, stream.message()).await {
             Ok(Ok(Some(message))) => Ok(message),
             Ok(Err(status)) => Err(self.stream_error(&status)),

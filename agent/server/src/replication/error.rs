@@ -5,6 +5,7 @@ use lictor_api::{
     wire,
 };
 use lictor_cluster::primary::{PrimaryError, PrimaryProblem};
+use lictor_core::msgpack;
 use lictor_transport::MAX_COMMAND_BYTES;
 
 use crate::{ServerError, ca::CaError};
@@ -27,6 +28,8 @@ pub enum ReplicationError {
     OwnAclData,
     #[error("{path}: {status}: {text}")]
     Refused { path: String, status: u16, text: String },
+    #[error("failed to decode the ACL data of the primary datacenter")]
+    UndecodableAcls(#[source] msgpack::DecodeError),
     #[error("reading {path}")]
     UndecodableResponse { path: String, source: wire::DecodeError },
     #[error(

@@ -29,7 +29,10 @@ async fn restore_through_follower_reaches_every_server() {
     assert!(meta.index > 50);
     follower.propose(kv_set_command("lost", "v")).await.unwrap();
     let seen = follower.store().snapshot().index;
-    follower.restore_snapshot(UploadedArchive::Memory(archive.into()), Refuse).await.unwrap();
+    follower
+        .restore_snapshot(UploadedArchive::Memory(archive.into()), Refuse, Vec::new())
+        .await
+        .unwrap();
     for member in &cluster.members {
         assert_eq!(read_kv_value(&member.server, "lost", Consistency::Default).await, None);
         assert_eq!(read_kv_value(&member.server, "k/49", Consistency::Default).await.unwrap(), "v");
@@ -57,10 +60,14 @@ async fn consul_archive_is_converted_and_indexes_continue_above_it() {
     let state = consul_state(&[(2, key), (35, serde_json::json!("a peering"))]);
     let upload = |state: &[u8]| UploadedArchive::Memory(consul_archive(state).into());
 
-    server.restore_snapshot(upload(&state[..state.len() - 1]), Refuse).await.unwrap_err();
+    server
+        .restore_snapshot(upload(&state[..state.len() - 1]), Refuse, Vec::new())
+        .await
+        .unwrap_err();
     assert!(server.store().snapshot().kv.get("replaced").is_some());
 
-    let warnings = server.restore_snapshot(upload(&state), Refuse).await.unwrap();
+    let warnings =
+        server.restore_snapshot(upload(&state), Refuse, Vec::new()).await.unwrap().warnings;
     assert_eq!((&*warnings[0].record_type, warnings[0].count), ("Peering", 1));
     server.propose(kv_set_command("later", "v")).await.unwrap();
     let restored = server.store().snapshot();
@@ -81,13 +88,14 @@ async fn restore_that_weakens_security_needs_consent() {
     let archive = consul_archive(&consul_state(&[(19, policy)]));
     let upload = || UploadedArchive::Memory(archive.clone().into());
 
-    let error = server.restore_snapshot(upload(), Refuse).await.unwrap_err().to_string();
+    let error =
+        server.restore_snapshot(upload(), Refuse, Vec::new()).await.unwrap_err().to_string();
     for expected in ["limited", "flag -accept-weaker-security", "?accept-weaker-security"] {
         assert!(error.contains(expected), "{error}");
     }
     assert!(server.store().snapshot().kv.get("replaced").is_some());
 
-    let warnings = server.restore_snapshot(upload(), Accept).await.unwrap();
+    let warnings = server.restore_snapshot(upload(), Accept, Vec::new()).await.unwrap().warnings;
     assert!(warnings[0].weakens_security, "{warnings:?}");
     assert!(server.store().snapshot().acl.policy("p").is_some());
 }
@@ -104,7 +112,7 @@ async fn restore_completes_after_client_disconnects() {
         // Wait until partial restore data appears (`staged`) or the restore finishes. A fast
         // restore may finish before its partial data is observed.
         () = staged => {}
-        restored = server.restore_snapshot(UploadedArchive::Memory(archive.into()), Refuse) => {
+        restored = server.restore_snapshot(UploadedArchive::Memory(archive.into()), Refuse, Vec::new()) => {
             restored.unwrap();
         }
     }
@@ -123,8 +131,8 @@ async fn cancelled_restore_does_not_overwrite_later_restore() {
     let old = archive().await;
     server.propose(kv_set_command("kept", "v")).await.unwrap();
     let new = archive().await;
-    assert!(server.restore_snapshot(old, Refuse).now_or_never().is_none());
-    server.restore_snapshot(new, Refuse).await.unwrap();
+    assert!(server.restore_snapshot(old, Refuse, Vec::new()).now_or_never().is_none());
+    server.restore_snapshot(new, Refuse, Vec::new()).await.unwrap();
     // The second restore waited for the first one to end.
     assert!(server.store().snapshot().kv.get("kept").is_some());
     cluster.stop().await;

@@ -32,6 +32,7 @@ impl Subcommand for RestoreCommand {
     const DETAILS: &'static str = "\
 All changes made since the snapshot are lost, including ACL tokens. This command and the servers
 both verify the whole file before anything changes. The set of servers does not change.
+A secondary datacenter keeps the data that it replicates from the primary.
 
 connect.ca_encryption_key_file must be the key file of the cluster that saved the snapshot. To
 recover a lost cluster, see docs/operations/recovery.md.
@@ -60,9 +61,16 @@ Examples:
             if self.accept_weaker_security { &[(ACCEPT_WEAKER_SECURITY, "true")] } else { &[] };
         let restored = client.upload("/v1/snapshot", query, upload).await;
         let answer = restored.context("Error restoring snapshot")?;
-        // The body is empty if there are no warnings.
+        // The body is empty if there is nothing to report.
         if let Ok(response) = serde_json::from_slice::<RestoreResponse>(&answer.body) {
             super::print_import_warnings(&response.warnings);
+            if let Some(warning) = response.replication_warning {
+                output::print_error_line(format!("Warning: {warning}"));
+            }
+            if !response.kept.is_empty() {
+                let kept = response.kept.join(", ");
+                output::print_line(format!("Kept the data of the primary datacenter: {kept}"));
+            }
         }
         output::print_line("Restored snapshot");
         Ok(ExitCode::SUCCESS)

@@ -1,4 +1,5 @@
 mod kubernetes;
+mod secondary;
 
 use lictor_api::types::{
     catalog::{
@@ -50,6 +51,10 @@ impl TestServer {
     }
 
     fn restore(&mut self, id: &str, bytes: &[u8]) -> Response {
+        self.restore_keeping(id, bytes, Vec::new())
+    }
+
+    fn restore_keeping(&mut self, id: &str, bytes: &[u8], kept: Vec<Kept>) -> Response {
         let id = id.to_owned();
         self.apply(Command::Restore(RestoreCommand::Begin { id: id.clone() }));
         for (number, part) in bytes.chunks(64).enumerate() {
@@ -58,7 +63,7 @@ impl TestServer {
             assert_eq!(self.apply(Command::Restore(part)), Response::Done);
         }
         let (length, checksum) = (bytes.len() as u64, crc32fast::hash(bytes));
-        self.apply(Command::Restore(RestoreCommand::Commit { id, length, checksum }))
+        self.apply(Command::Restore(RestoreCommand::Commit { id, length, checksum, kept }))
     }
 
     fn key_index(&self, key: &str) -> u64 {
@@ -146,7 +151,7 @@ fn incomplete_restore_changes_nothing() {
     };
     let commit = |id: &str, length: usize, checksum| {
         let (id, length) = (id.to_owned(), length as u64);
-        Command::Restore(RestoreCommand::Commit { id, length, checksum })
+        Command::Restore(RestoreCommand::Commit { id, length, checksum, kept: Vec::new() })
     };
     let checksum = crc32fast::hash(&bytes);
     let none = Response::Rejected(Rejection::NoRestore);
@@ -196,7 +201,8 @@ fn server_joining_mid_restore_reaches_same_state() {
         }
     }
     let (length, checksum) = (bytes.len() as u64, crc32fast::hash(&bytes));
-    let commit = Command::Restore(RestoreCommand::Commit { id, length, checksum });
+    let commit =
+        Command::Restore(RestoreCommand::Commit { id, length, checksum, kept: Vec::new() });
     assert_eq!(
         (first.apply(commit.clone()), second.apply(commit)),
         (Response::Done, Response::Done)

@@ -1,153 +1,205 @@
 //! Computes the commands that make this datacenter's ACL data match the primary's. Performs no I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use lictor_api::types::acl::{
-    ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT_ID, GLOBAL_READ_ONLY_ID, Link, Policy, Role, Token,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
 };
+
+use lictor_api::types::acl::{Link, Policy, Role};
 use lictor_core::{
     fsm::AclCommand,
-    state::acl::{Acl, StoredToken},
+    state::{
+        acl::{
+            Acl, StoredToken,
+            shared::{Record, RecordId},
+        },
+        replication::Position,
+    },
 };
 
-/// The ACL data of the primary datacenter.
-#[derive(Debug, Default)]
-pub(super) struct PrimaryAclData {
-    pub(super) policies: Vec<Policy>,
-    pub(super) roles: Vec<Role>,
-    /// The global tokens, or `None` if tokens are not replicated.
-    pub(super) tokens: Option<Vec<StoredToken>>,
+use super::wire::Update;
+
+/// The primary's records, and the order in which they are copied.
+#[derive(Default)]
+pub(super) struct Plan {
+    primary: BTreeMap<RecordId, Record>,
+    /// The records that may differ. Each stays here until its local version matches.
+    pending: BTreeSet<(Stage, RecordId)>,
+    /// `None` while `primary` is incomplete. Only deletions are applied then.
+    pub(super) position: Option<Position>,
 }
 
-impl PrimaryAclData {
+/// Changes that can revoke access come first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Deletion,
+    PolicyOrRole,
+    ChangedToken,
+    NewToken,
+}
+
+/// Commands that can be applied in any order.
+pub(super) type Batch = Vec<(RecordId, AclCommand)>;
+
+impl Stage {
+    fn batch_size(self) -> usize {
+        match self {
+            Self::Deletion => 128,
+            // These writes can compete for a name or a secret.
+            Self::PolicyOrRole | Self::ChangedToken => 1,
+            Self::NewToken => 16,
+        }
+    }
+}
+
+impl Plan {
+    pub(super) fn receive(&mut self, own: &Acl, update: Update) {
+        for id in update.deleted {
+            self.primary.remove(&id);
+            self.enqueue(own, id);
+        }
+        for record in update.written {
+            let id = record.id();
+            self.primary.insert(id.clone(), record);
+            self.enqueue(own, id);
+        }
+        self.position = update.position;
+    }
+
+    /// Schedules a comparison of all records. The primary's data must be complete.
+    pub(super) fn compare_all(&mut self, own: &Acl, with_tokens: bool) {
+        let mut ids = own.shared_ids(with_tokens);
+        ids.retain(|id| !self.primary.contains_key(id));
+        ids.extend(self.primary.keys().cloned());
+        for id in ids {
+            self.enqueue(own, id);
+        }
+    }
+
     /// Returns whether none of the shared records in `own` can have come from this primary.
-    pub(super) fn is_unrelated_to(&self, own: &Acl) -> bool {
-        let own = shared_ids(own, self.tokens.is_some());
-        let policies = self.policies.iter().map(|policy| &policy.id);
-        let tokens = self.tokens.iter().flatten().map(|stored| &stored.token.accessor_id);
-        let mut ids = policies.chain(self.roles.iter().map(|role| &role.id)).chain(tokens);
-        !ids.any(|id| own.contains(id))
+    pub(super) fn is_unrelated_to(&self, own: &Acl, with_tokens: bool) -> bool {
+        !own.shared_ids(with_tokens).iter().any(|id| self.primary.contains_key(id))
     }
-}
 
-/// Returns the IDs of the records that replication may delete.
-pub(super) fn shared_ids(own: &Acl, with_tokens: bool) -> BTreeSet<String> {
-    let mut ids = BTreeSet::from_iter(own.policies().iter().map(|policy| policy.id.clone()));
-    ids.extend(own.roles().map(|role| role.id.clone()));
-    if with_tokens {
-        let global = own.tokens().into_iter().filter(|stored| !stored.token.local);
-        ids.extend(global.map(|stored| stored.token.accessor_id.clone()));
-    }
-    for built_in in [GLOBAL_MANAGEMENT_ID, GLOBAL_READ_ONLY_ID, ANONYMOUS_ACCESSOR] {
-        ids.remove(built_in);
-    }
-    ids
-}
-
-/// Returns the commands that make the local ACL data `own` match the data of the primary
-/// datacenter. The commands must be applied in order. `now` is in Unix seconds.
-///
-/// Deletions come first, because a name or secret may have moved to another record. Policies come
-/// before the roles and tokens that refer to them.
-pub(super) fn plan_acl_changes(own: &Acl, primary: PrimaryAclData, now: u64) -> Vec<AclCommand> {
-    let policies = own.policies();
-    let policies =
-        diff_acl_records(policies.iter().map(|policy| &**policy), primary.policies, |policy| {
-            [&policy.id, &policy.name, &policy.hash]
-        });
-    let roles = diff_acl_records(own.roles().map(|role| &**role), primary.roles, |role| {
-        [&role.id, &role.name, &role.hash]
-    });
-    let (deleted_tokens, tokens) = match primary.tokens {
-        Some(tokens) => diff_tokens(own, tokens, now),
-        None => (Vec::new(), Vec::new()),
-    };
-    let mut changes = Vec::new();
-    if !deleted_tokens.is_empty() {
-        changes.push(AclCommand::DeleteTokens(deleted_tokens));
-    }
-    changes.extend(roles.deleted.into_iter().map(AclCommand::DeleteRole));
-    changes.extend(policies.deleted.into_iter().map(AclCommand::DeletePolicy));
-    let policies = policies.new.into_iter();
-    changes.extend(policies.map(|(policy, replaces)| AclCommand::SetPolicy { policy, replaces }));
-    changes.extend(roles.new.into_iter().map(|(role, replaces)| {
-        let role = Role { policies: strip_link_names(role.policies), ..role };
-        AclCommand::SetRole { role, replaces }
-    }));
-    changes.extend(tokens);
-    changes
-}
-
-/// The changes that make the local policies or roles match those of the primary datacenter.
-struct AclRecordChanges<T> {
-    /// IDs of the records to delete.
-    deleted: Vec<String>,
-    /// Records to write, each with a flag that tells whether it replaces an existing record.
-    new: Vec<(T, bool)>,
-}
-
-/// Compares the local policies or roles with those of the primary datacenter by ID, name and hash.
-/// If the primary has given a record's name to another record, the local record is deleted and
-/// recreated. This allows two records to swap names.
-fn diff_acl_records<'a, T: 'a>(
-    own: impl Iterator<Item = &'a T>,
-    primary: Vec<T>,
-    key: impl Fn(&T) -> [&String; 3],
-) -> AclRecordChanges<T> {
-    let names =
-        BTreeMap::from_iter(primary.iter().map(|row| (key(row)[1].clone(), key(row)[0].clone())));
-    let ids = BTreeSet::from_iter(primary.iter().map(|row| key(row)[0]));
-    let (mut deleted, mut kept) = (Vec::new(), BTreeMap::new());
-    for row in own {
-        let [id, name, hash] = key(row);
-        let lost_name = names.get(name).is_some_and(|holder| holder != id);
-        if lost_name || !ids.contains(id) {
-            deleted.push(id.clone());
-        } else {
-            kept.insert(id.clone(), hash.clone());
+    /// Gives up writing a record until it changes or is compared again.
+    pub(super) fn skip(&mut self, id: &RecordId) {
+        for stage in [Stage::Deletion, Stage::PolicyOrRole, Stage::ChangedToken, Stage::NewToken] {
+            self.pending.remove(&(stage, id.clone()));
         }
     }
-    drop(ids);
-    let new = primary.into_iter().filter_map(|row| {
-        let [id, _, hash] = key(&row);
-        let known = kept.get(id);
-        let (differs, replaces) = (known != Some(hash), known.is_some());
-        differs.then_some((row, replaces))
-    });
-    AclRecordChanges { new: new.collect(), deleted }
-}
 
-/// Returns the accessor IDs of the global tokens to delete, and the commands that write the other
-/// changed tokens. Expired tokens are deleted. The anonymous token is never deleted.
-fn diff_tokens(own: &Acl, primary: Vec<StoredToken>, now: u64) -> (Vec<String>, Vec<AclCommand>) {
-    let primary = primary.into_iter().filter(|stored| stored.expires.is_none_or(|end| end > now));
-    let primary =
-        BTreeMap::from_iter(primary.map(|stored| (stored.token.accessor_id.clone(), stored)));
-    let own_tokens = own.tokens();
-    let global = own_tokens.iter().map(|stored| &stored.token).filter(|token| !token.local);
-    let deleted = global
-        .map(|token| &token.accessor_id)
-        .filter(|id| *id != ANONYMOUS_ACCESSOR && !primary.contains_key(*id));
-    let changes = primary.values().filter_map(|stored| {
-        let known = own.token(&stored.token.accessor_id);
-        let is_same =
-            |known: &StoredToken| known.token.local || known.token.hash == stored.token.hash;
-        if known.as_deref().is_some_and(is_same) {
-            return None;
+    pub(super) fn has_deletions(&self) -> bool {
+        self.pending.first().is_some_and(|(stage, _)| *stage == Stage::Deletion)
+    }
+
+    /// Returns the most urgent commands, or none if nothing can be done. `now` is in Unix seconds.
+    pub(super) fn next_batch(&mut self, own: &Acl, now: u64) -> Batch {
+        let (mut batch, mut taken) = (Batch::new(), Vec::<(Stage, RecordId)>::new());
+        while let Some((stage, id)) = self.pending.first().cloned() {
+            let is_ready = stage == Stage::Deletion || self.position.is_some();
+            let is_same_stage = taken.first().is_none_or(|(first, _)| *first == stage);
+            if !is_ready || !is_same_stage || batch.len() == stage.batch_size() {
+                break;
+            }
+            self.pending.pop_first();
+            if let Some(command) = self.command_for(own, &id, now) {
+                batch.push((id.clone(), command));
+                taken.push((stage, id));
+            }
         }
-        let token = Token {
-            policies: strip_link_names(stored.token.policies.clone()),
-            roles: strip_link_names(stored.token.roles.clone()),
-            ..stored.token.clone()
+        self.pending.extend(taken);
+        batch
+    }
+
+    fn enqueue(&mut self, own: &Acl, id: RecordId) {
+        let stage = match self.primary.get(&id) {
+            None => Stage::Deletion,
+            Some(Record::Token(_)) if own.shared_record(&id).is_none() => Stage::NewToken,
+            Some(Record::Token(_)) => Stage::ChangedToken,
+            Some(_) => Stage::PolicyOrRole,
         };
-        let token = Box::new(StoredToken { token, ..stored.clone() });
-        Some(AclCommand::SetToken { token, replaces: known.is_some() })
-    });
-    (deleted.cloned().collect(), changes.collect())
+        self.skip(&id);
+        self.pending.insert((stage, id));
+    }
+
+    fn command_for(&mut self, own: &Acl, id: &RecordId, now: u64) -> Option<AclCommand> {
+        let known = own.shared_record(id);
+        let Some(wanted) = self.primary.get_mut(id).filter(|it| !is_expired(it, now)) else {
+            return (known.is_some() && *id != RecordId::anonymous()).then(|| delete(id));
+        };
+        match known {
+            Some(known) if is_same(&known, wanted) => {
+                // Share the memory of the stored record.
+                *wanted = known;
+                None
+            }
+            None if matches!(id, RecordId::Token(local) if own.token(local).is_some()) => None,
+            // The holder is written again later, so two records can swap their names.
+            known => Some(match holder(own, wanted).map(|it| it.id()).filter(|it| it != id) {
+                Some(holder) => delete(&holder),
+                None => write(wanted, known.is_some()),
+            }),
+        }
+    }
 }
 
-/// Clears the name in each reference to a policy or role, because stored references contain only
-/// the ID.
-fn strip_link_names(links: Vec<Link>) -> Vec<Link> {
-    links.into_iter().map(|link| Link { name: String::new(), ..link }).collect()
+fn is_expired(record: &Record, now: u64) -> bool {
+    matches!(record, Record::Token(stored) if stored.expires.is_some_and(|end| end <= now))
+}
+
+fn is_same(known: &Record, wanted: &Record) -> bool {
+    match (known, wanted) {
+        (Record::Policy(a), Record::Policy(b)) => a.hash == b.hash && a.name == b.name,
+        (Record::Role(a), Record::Role(b)) => a.hash == b.hash && a.name == b.name,
+        (Record::Token(a), Record::Token(b)) => {
+            a.token.hash == b.token.hash
+                && a.token.secret_id == b.token.secret_id
+                && a.expires == b.expires
+        }
+        _ => false,
+    }
+}
+
+/// Returns the shared record that has the name or the secret of `wanted`.
+fn holder(own: &Acl, wanted: &Record) -> Option<Record> {
+    match wanted {
+        Record::Policy(policy) => own.policy_by_name(&policy.name).map(Record::Policy),
+        Record::Role(role) => own.role_by_name(&role.name).cloned().map(Record::Role),
+        Record::Token(stored) => {
+            let holder = own.token_by_secret(&stored.secret_hash).filter(|it| !it.token.local);
+            holder.map(|it| Record::Token(Arc::clone(it)))
+        }
+    }
+}
+
+fn delete(id: &RecordId) -> AclCommand {
+    match id {
+        RecordId::Policy(id) => AclCommand::DeletePolicy(id.to_string()),
+        RecordId::Role(id) => AclCommand::DeleteRole(id.to_string()),
+        RecordId::Token(id) => AclCommand::DeleteTokens(vec![id.to_string()]),
+    }
+}
+
+fn write(record: &Record, replaces: bool) -> AclCommand {
+    match record {
+        Record::Policy(policy) => AclCommand::SetPolicy { policy: Policy::clone(policy), replaces },
+        Record::Role(role) => {
+            let mut role = Role::clone(role);
+            clear_names(&mut role.policies);
+            AclCommand::SetRole { role, replaces }
+        }
+        Record::Token(stored) => {
+            let mut token = Box::new(StoredToken::clone(stored));
+            clear_names(&mut token.token.policies);
+            clear_names(&mut token.token.roles);
+            AclCommand::SetToken { token, replaces }
+        }
+    }
+}
+
+/// Stored links contain only the ID.
+fn clear_names(links: &mut [Link]) {
+    for link in links {
+        link.name.clear();
+    }
 }

@@ -1,13 +1,17 @@
 //! Unit tests of the replication plan. Tests with two datacenters are in
 //! `agent/app/src/tests/http_api/forward/replication.rs`.
 
-use lictor_api::types::acl::Link;
+use lictor_api::types::acl::{Link, Policy, Role, Token};
+use lictor_cluster::acl;
 use lictor_core::{
     fsm::{self, AclCommand},
-    state::{State, acl::Acl, watch::ChangedTopics},
+    state::{State, acl::StoredToken, watch::ChangedTopics},
 };
 
-use super::*;
+use super::{
+    plan::Plan,
+    wire::{self, Encoder},
+};
 
 fn state_with_acl_commands(commands: Vec<AclCommand>) -> State {
     let mut state = State::default();
@@ -52,24 +56,34 @@ fn set_token_command(accessor: &str, secret: &str, local: bool) -> AclCommand {
     AclCommand::SetToken { token: Box::new(stored), replaces: false }
 }
 
-/// Returns the data that a primary datacenter with this ACL state would list.
-fn primary_acl_data(acl: &Acl) -> PrimaryAclData {
-    let tokens = acl.tokens().into_iter().filter(|stored| !stored.token.local);
-    PrimaryAclData {
-        policies: acl.policies().iter().map(|row| Policy::clone(row)).collect(),
-        roles: acl.roles().map(|row| Role::clone(row)).collect(),
-        tokens: Some(tokens.map(|stored| StoredToken::clone(&stored)).collect()),
-    }
+/// Delivers one message, and returns the size of its records.
+fn deliver(encoder: &mut Encoder, primary: &State, plan: &mut Plan, secondary: &State) -> usize {
+    let message = encoder.encode(primary);
+    plan.receive(&secondary.acl, wire::decode(&message).unwrap());
+    message.deleted.iter().chain(&message.written).map(bytes::Bytes::len).sum()
 }
 
-/// Returns the IDs and hashes that must match in both datacenters.
-fn replicated_ids_and_hashes(acl: &Acl) -> Vec<(String, String)> {
-    let tables = primary_acl_data(acl);
-    let policies = tables.policies.into_iter().map(|row| (row.id, row.hash));
-    let roles = tables.roles.into_iter().map(|row| (row.id, row.hash));
-    let tokens = tables.tokens.unwrap().into_iter();
-    let tokens = tokens.map(|row| (row.token.accessor_id, row.token.hash));
-    policies.chain(roles).chain(tokens).collect()
+fn apply_batch(plan: &mut Plan, secondary: &mut State) -> Vec<AclCommand> {
+    let commands = Vec::from_iter(plan.next_batch(&secondary.acl, 100).into_iter().map(|it| it.1));
+    apply_acl_commands(secondary, commands.clone());
+    commands
+}
+
+/// Copies a small primary, and returns the number of batches.
+fn sync(primary: &State, secondary: &mut State, with_tokens: bool) -> usize {
+    let mut plan = Plan::default();
+    deliver(&mut Encoder::new(with_tokens), primary, &mut plan, secondary);
+    plan.compare_all(&secondary.acl, with_tokens);
+    (0..100).position(|_| apply_batch(&mut plan, secondary).is_empty()).unwrap()
+}
+
+fn state_with_tokens(count: usize) -> State {
+    let token = |n| set_token_command(&format!("t{n}"), &format!("s{n}"), false);
+    state_with_acl_commands((0..count).map(token).collect())
+}
+
+fn delete_token_command(accessor: &str) -> AclCommand {
+    AclCommand::DeleteTokens(vec![accessor.to_owned()])
 }
 
 #[test]
@@ -91,29 +105,68 @@ fn one_sync_copies_primary_data_and_keeps_local_tokens() {
         set_token_command("t2", "the secret of a token that is gone", false),
         set_token_command("here", "local to the secondary", true),
     ]);
-    let changes = plan_acl_changes(&secondary.acl, primary_acl_data(&primary.acl), 0);
-    apply_acl_commands(&mut secondary, changes);
-    assert_eq!(replicated_ids_and_hashes(&secondary.acl), replicated_ids_and_hashes(&primary.acl));
+    sync(&primary, &mut secondary, true);
+    assert_eq!(secondary.acl.shared_ids(true), primary.acl.shared_ids(true));
+    assert_eq!(secondary.acl.policy_by_name("b").unwrap().rules, "changed");
     assert!(secondary.acl.token("here").is_some() && secondary.acl.token("elsewhere").is_none());
-    assert!(
-        plan_acl_changes(&secondary.acl, primary_acl_data(&primary.acl), 0).is_empty(),
-        "nothing is left to do"
-    );
+    assert_eq!(sync(&primary, &mut secondary, true), 0);
 
-    let without_tokens = PrimaryAclData { tokens: None, ..primary_acl_data(&State::default().acl) };
-    let changes = plan_acl_changes(&secondary.acl, without_tokens, 0);
-    apply_acl_commands(&mut secondary, changes);
+    sync(&State::default(), &mut secondary, false);
     assert!(secondary.acl.policy("p1").is_none());
     assert!(secondary.acl.token("t1").is_some(), "tokens are not replicated");
 }
 
 #[test]
 fn deletes_expired_token() {
+    let mut secondary = state_with_tokens(1);
+    let stored = StoredToken::clone(&secondary.acl.token("t0").unwrap());
+    let token = Box::new(StoredToken { expires: Some(100), ..stored });
     let mut primary =
-        primary_acl_data(&state_with_acl_commands(vec![set_token_command("t1", "one", false)]).acl);
-    let tokens = primary.tokens.as_mut().unwrap();
-    tokens.iter_mut().for_each(|stored| stored.expires = Some(100));
-    let secondary = state_with_acl_commands(vec![set_token_command("t1", "one", false)]);
-    let changes = plan_acl_changes(&secondary.acl, primary, 100);
-    assert_eq!(changes, [AclCommand::DeleteTokens(vec!["t1".to_owned()])]);
+        state_with_acl_commands(vec![AclCommand::SetToken { token, replaces: false }]);
+    sync(&primary, &mut secondary, true);
+    assert!(secondary.acl.token("t0").is_none());
+    assert_eq!([99, 100].map(|now| primary.acl.expired(now).len()), [0, 1]);
+    apply_acl_commands(&mut primary, vec![delete_token_command("t0")]);
+    assert!(!primary.acl.has_expiring_tokens());
+}
+
+#[test]
+fn one_change_among_10_000_tokens_sends_under_2_kb() {
+    let (mut primary, secondary) = (state_with_tokens(10_000), State::default());
+    let (mut encoder, mut plan) = (Encoder::new(true), Plan::default());
+    while plan.position.is_none() {
+        assert!(deliver(&mut encoder, &primary, &mut plan, &secondary) < 70_000);
+    }
+    for (command, expected) in [
+        (set_token_command("global", "global", false), 1..2000),
+        (delete_token_command("t5"), 1..100),
+        (set_token_command("local", "local", true), 0..1),
+        (delete_token_command("local"), 0..1),
+    ] {
+        apply_acl_commands(&mut primary, vec![command]);
+        let size = deliver(&mut encoder, &primary, &mut plan, &secondary);
+        assert!(expected.contains(&size), "{size} is outside {expected:?}");
+    }
+}
+
+#[test]
+fn deletions_overtake_the_first_copy_and_pending_writes() {
+    let (mut primary, mut secondary) = (state_with_tokens(2000), state_with_tokens(10));
+    let (mut encoder, mut plan) = (Encoder::new(true), Plan::default());
+    deliver(&mut encoder, &primary, &mut plan, &secondary);
+    for (accessor, is_received) in [("t9", false), ("t8", true)] {
+        apply_acl_commands(
+            &mut primary,
+            vec![delete_token_command(accessor), delete_token_command("t1000")],
+        );
+        deliver(&mut encoder, &primary, &mut plan, &secondary);
+        assert_eq!(plan.position.is_some(), is_received);
+        assert_eq!(apply_batch(&mut plan, &mut secondary), [delete_token_command(accessor)]);
+        while plan.position.is_none() {
+            deliver(&mut encoder, &primary, &mut plan, &secondary);
+        }
+        assert!(!apply_batch(&mut plan, &mut secondary).is_empty());
+    }
+    while !apply_batch(&mut plan, &mut secondary).is_empty() {}
+    assert_eq!(secondary.acl.shared_ids(true), primary.acl.shared_ids(true));
 }
