@@ -97,6 +97,8 @@ pub const REDIRECT: &str = "lictor-redirect";
 /// Name of the volume with the sidecar's token, the root CA certificates, and the pod's annotations
 /// and labels.
 pub const VOLUME: &str = "lictor-sidecar";
+/// Name of the in-memory volume with which the sidecar restarts while the servers are down.
+pub const STATE_VOLUME: &str = "lictor-sidecar-state";
 /// Port of the sidecar's optional HTTP readiness probe. COMPAT: same as Consul on Kubernetes.
 pub const READY_PORT: u16 = 21000;
 /// Default user ID of the sidecar image.

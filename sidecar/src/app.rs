@@ -15,6 +15,7 @@ use std::{
     collections::BTreeMap,
     convert::Infallible,
     future::pending,
+    net::SocketAddr,
     pin::{Pin, pin},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
@@ -32,7 +33,10 @@ use crate::{
     access_log::failures::Failures,
     admin::{self, readiness::Handle},
     config::{Config, Source, Static, Upstreams},
-    control::{discovery, identity, report, snapshot::Snapshot, state::State},
+    control::{
+        discovery, identity, report, restore, saver::Saver, servers::rejects_token,
+        snapshot::Snapshot, state::State,
+    },
     error::Error,
     inbound::{Inbound, expose::Exposer},
     metrics::Metrics,
@@ -42,9 +46,6 @@ use crate::{
     },
     pod::annotations,
 };
-
-/// Drain period after a hot restart. It can be long because nothing waits for the old process.
-const HOT_RESTART_DRAIN: Duration = Duration::from_secs(3600);
 
 /// A running sidecar. It is boxed so that its code is compiled once, in this crate, instead of in
 /// every crate that polls it.
@@ -141,7 +142,7 @@ impl Sidecar {
         }
         let mut drained = pin!(async {
             if state.replaced.is_cancelled() {
-                let ended = timeout(HOT_RESTART_DRAIN, drain.close());
+                let ended = timeout(limits.upgrade_drain, drain.close());
                 if let Some(Ok(())) = shutdown.run_until_cancelled(ended).await {
                     return;
                 }
@@ -221,7 +222,7 @@ fn run_proxy(
             never = run_until_replaced(&state, ports) => match never {},
             never = Box::pin(authorizer.prefetch_keys()) => match never {},
             never = Box::pin(state.telemetry.export_spans(&state.dns)) => match never {},
-            failed = follow_source(config.source, &state) => failed,
+            failed = follow_source(config.source, &state, config.gateway_health_listener) => failed,
         }
     })
 }
@@ -239,13 +240,27 @@ async fn follow_annotations(upstreams: &Upstreams, state: &State) -> Infallible 
     }
 }
 
-async fn follow_source(source: Source, state: &State) -> Result<Infallible, Error> {
+async fn follow_source(
+    source: Source,
+    state: &State,
+    health_listener: Option<SocketAddr>,
+) -> Result<Infallible, Error> {
     match source {
         Source::Servers(servers) => {
             let connection = watch::Sender::new(None);
+            let saver = Saver::new(&servers, state, health_listener);
+            let identity = async {
+                let ended = identity::run(&servers, state, &connection).await;
+                if matches!(&ended, Err(Error::Refused { status, .. }) if rejects_token(status)) {
+                    saver.discard().await;
+                }
+                ended
+            };
             tokio::select! {
-                ended = discovery::run(&servers, state, &connection) => ended,
-                ended = identity::run(&servers, state, &connection) => ended,
+                ended = discovery::run(&saver, &connection) => ended,
+                ended = identity => ended,
+                never = saver.run() => match never {},
+                never = restore::run(&saver) => match never {},
                 never = report::run(&servers, state, &connection) => match never {},
             }
         }

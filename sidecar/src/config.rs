@@ -13,6 +13,7 @@ use lictor_api::upstream::Upstream;
 use crate::{
     metrics::Metrics,
     policy::Policy,
+    state_file::StateFile,
     target::Target,
     tls::material::{Leaf, Roots},
 };
@@ -63,6 +64,9 @@ pub struct Servers {
     /// Authenticates the sidecar to the servers.
     pub credential: Credential,
     pub subject: Subject,
+    pub state_file: Option<StateFile>,
+    /// Whether the agent may not know the proxy until the servers are back.
+    pub registers_later: bool,
 }
 
 /// Settings for verifying the servers' certificate.
@@ -126,6 +130,12 @@ pub enum Credential {
     AclTokenFile(PathBuf),
 }
 
+impl Credential {
+    pub(crate) fn is_of_pod(&self) -> bool {
+        matches!(self, Self::TokenFile(_))
+    }
+}
+
 impl fmt::Debug for Credential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -151,6 +161,16 @@ pub enum Subject {
     Service(String),
     /// Like [`Self::Service`], for a transparent pod that may start without a service name.
     OptionalService(String),
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ProxyId(id) => write!(f, "proxy {id}"),
+            Self::SidecarFor(id) => write!(f, "sidecar for {id}"),
+            Self::Service(name) | Self::OptionalService(name) => write!(f, "service {name}"),
+        }
+    }
 }
 
 /// The source of locally configured upstreams. They are added to the upstreams in the proxy's
@@ -206,6 +226,8 @@ pub struct Limits {
     pub connect_timeout: Duration,
     /// How long open connections may last after shutdown begins. Default 5 s.
     pub drain: Duration,
+    /// The same after a hot restart. Default 1 h.
+    pub upgrade_drain: Duration,
     /// How long a gateway keeps accepting connections before its drain. Default 0.
     pub shutdown_delay: Duration,
     /// Whether new inbound connections are accepted during a graceful shutdown. Default false.
@@ -223,6 +245,7 @@ impl Default for Limits {
             handshake_timeout: Duration::from_secs(10),
             connect_timeout: Duration::from_secs(5),
             drain: Duration::from_secs(5),
+            upgrade_drain: Duration::from_secs(3600),
             shutdown_delay: Duration::ZERO,
             accepts_while_draining: false,
             post_quantum: true,

@@ -5,6 +5,8 @@ pub(crate) mod identity;
 mod pending_targets;
 pub(crate) mod problems;
 pub(crate) mod report;
+pub(crate) mod restore;
+pub(crate) mod saver;
 pub(crate) mod servers;
 pub(crate) mod snapshot;
 pub(crate) mod state;

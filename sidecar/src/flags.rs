@@ -32,7 +32,7 @@ use lictor_api::{
     contract::{
         ANNOTATIONS_FILE, ENV_DRAIN, ENV_DRAIN_LISTENERS, ENV_METRICS, ENV_METRICS_MERGE,
         ENV_METRICS_PATH, ENV_POD_UID, ENV_POST_QUANTUM, ENV_SHUTDOWN_DELAY, ENV_THREADS,
-        POD_ADMIN_PORT, POD_FILES, POD_METRICS_PORT, POD_PROXY_PORT,
+        POD_ADMIN_PORT, POD_FILES, POD_METRICS_PORT, POD_PROXY_PORT, POD_STATE,
     },
     error::refusal,
     upstream::{self, Upstream},
@@ -43,6 +43,7 @@ use lictor_sidecar::{
     config::{AnnotationsFile, Limits, Servers, Source, Subject, Upstreams},
     metrics::Metrics,
     pod::Settings,
+    state_file::StateFile,
 };
 
 use self::{
@@ -84,7 +85,7 @@ Examples:
   Check readiness, as Kubernetes probes do:
     lictor-sidecar probe
   Hot restart with the currently installed binary (not in a pod). The ports stay open, and the old
-  process keeps serving its open connections for up to an hour:
+  process keeps serving its open connections for up to --upgrade-drain:
     kill -USR2 PID";
 
 /// The mesh proxy of one workload: a local port for each upstream, and mutual TLS between sidecars.
@@ -174,6 +175,13 @@ struct ProxyFlags {
     /// Time that open connections get to finish after SIGTERM [default: 5s; in a pod 30s]
     #[arg(long, env = ENV_DRAIN, value_name = "DURATION")]
     drain: Option<GoDuration>,
+    /// Time that open connections continue in the old process after a hot restart [default: 1h]
+    #[arg(long, env = "LICTOR_UPGRADE_DRAIN", value_name = "DURATION")]
+    upgrade_drain: Option<GoDuration>,
+    /// Directory for the configuration and the private keys, for a start without servers; empty for
+    /// none [default: $STATE_DIRECTORY; in a pod /var/run/lictor-state]
+    #[arg(long, env = "LICTOR_STATE_DIR", value_name = "DIR")]
+    state_dir: Option<String>,
     /// Time that a gateway keeps accepting connections after SIGTERM, before the drain; has no
     /// effect on a sidecar [default: 0s]
     #[arg(long, env = ENV_SHUTDOWN_DELAY, value_name = "DURATION")]
@@ -272,6 +280,10 @@ impl Flags {
         };
         let limits = Limits {
             drain: self.proxy.drain.map_or(drain, |given| given.0),
+            upgrade_drain: self
+                .proxy
+                .upgrade_drain
+                .map_or(Limits::default().upgrade_drain, |given| given.0),
             shutdown_delay: self.proxy.shutdown_delay.map_or(Duration::ZERO, |given| given.0),
             accepts_while_draining: !self.proxy.drain_listeners,
             max_connections: max_connections
@@ -364,12 +376,22 @@ fn is_in_pod() -> bool {
 }
 
 fn config_with_servers(
-    servers: Servers,
+    mut servers: Servers,
     proxy: ProxyFlags,
     limits: Limits,
     pod: bool,
     ignores_consul: bool,
 ) -> anyhow::Result<Config> {
+    // COMPAT: an older operator mounts no volume for the state.
+    let of_pod = Some(Path::new(POD_STATE)).filter(|it| pod && it.is_dir());
+    let directory = proxy.state_dir.as_deref().map(Path::new).or(of_pod);
+    servers.state_file =
+        StateFile::select(directory, &servers.subject.to_string()).with_context(|| {
+            format!(
+                "--state-dir {:?} must be a writable directory",
+                directory.unwrap_or(Path::new(""))
+            )
+        })?;
     let in_pod = |address: SocketAddr| pod.then_some(address);
     let annotations = proxy.annotations_file.or_else(|| pod.then(|| pod_file(ANNOTATIONS_FILE)));
     let upstreams = match annotations {
@@ -419,8 +441,9 @@ fn additional_service_configs(config: &mut Config) -> Vec<Config> {
     config.limits.max_connections = share;
     let other = |(service, port)| {
         let subject = Subject::SidecarFor(service);
+        let state_file = servers.state_file.as_ref().map(|it| it.sibling(&subject.to_string()));
         Config {
-            source: Source::Servers(Servers { subject, ..servers.clone() }),
+            source: Source::Servers(Servers { subject, state_file, ..servers.clone() }),
             upstreams: Upstreams::Fixed(Vec::new()),
             public_listener: Some(SocketAddr::new(ANY_ADDRESS, port)),
             gateway_health_listener: None,

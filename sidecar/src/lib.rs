@@ -59,6 +59,7 @@ pub mod bootstrap;
 mod memory;
 mod pem_file;
 mod policy;
+pub mod state_file;
 mod target;
 mod tls;
 

@@ -267,6 +267,9 @@ impl Revocations {
         for pod in change.reinstated {
             pods.remove(&PodId(pod));
         }
+        if pods.is_empty() {
+            self.0.remove(&*fold(&change.service));
+        }
     }
 }
 

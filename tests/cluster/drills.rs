@@ -57,7 +57,7 @@ may have reached an application is never retried on another instance.";
 
 /// The time span in which a fault may break calls that are in flight. Times are in Unix
 /// milliseconds.
-struct LossWindow {
+pub(crate) struct LossWindow {
     from: u128,
     to: u128,
 }

@@ -31,6 +31,7 @@ mod operator;
 mod oversized;
 mod partitioned_clients;
 mod replaced;
+mod saved_state;
 mod scale;
 mod server_ca;
 mod settings;

@@ -34,7 +34,7 @@ use std::{
 };
 
 use self::{
-    fixed_seeds::{FIXED_SEEDS, HIDDEN_FAULTS, OPERATIONS_PER_SEED},
+    fixed_seeds::{FIXED_SEEDS, HIDDEN_FAULTS, OPERATIONS_PER_SEED, ROUTINE_WORK},
     operations::Operation,
     run::Run,
 };
@@ -63,6 +63,7 @@ fn traffic_agrees_with_the_model() {
     match (seeds, replay, minutes("LICTOR_MODEL_MINUTES")) {
         (None, None, None) => {
             check("the hidden faults", &HIDDEN_FAULTS, shorten_for);
+            check("routine work", &ROUTINE_WORK, shorten_for);
             FIXED_SEEDS.into_iter().for_each(check_seed);
         }
         (Some(seeds), None, None) => seeds.into_iter().for_each(check_seed),

@@ -122,6 +122,8 @@ pub const TOKEN_AUDIENCE: &str = "lictor";
 
 /// Directory in which the webhook mounts a sidecar's files.
 pub const POD_FILES: &str = "/var/run/lictor";
+/// Mount path of the in-memory volume in which a pod's proxy saves its state.
+pub const POD_STATE: &str = "/var/run/lictor-state";
 /// File in [`POD_FILES`] with the projected service account token.
 pub const TOKEN_FILE: &str = "token";
 /// File in [`POD_FILES`] with the pod's annotations. The sidecar watches it for changes.

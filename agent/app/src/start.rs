@@ -53,7 +53,9 @@ use lictor_server::{
     tokens::InitialTokens,
 };
 use lictor_store::Store;
-use lictor_transport::{connections::Connections, servers::Servers, tls::TlsError};
+use lictor_transport::{
+    connections::Connections, dial::guard::Own, servers::Servers, tls::TlsError,
+};
 use tokio::{
     net::TcpListener,
     runtime::Handle,
@@ -252,13 +254,11 @@ impl Running {
             calls: TaskTracker::new(),
             requests,
             reloaded: watch::Sender::default(),
+            saved_proxy_defaults: <_>::default(),
         });
         let background = BackgroundTasks { agent, routes, tasks, cluster };
         let exhausted = background.agent.pools.run(&peers.servers, &background.cluster_tasks());
-        background.start_server_tasks(server_rpc);
-        background.start_transport_tasks(&peers);
-        background.start_node_tasks(own);
-        background.start_metrics();
+        background.start_agent_tasks(server_rpc, &peers, own);
         background.start_config_reload(files);
         handover.wait_for_servers(&background.agent, &peers.servers).await;
         background.start_dns(dns);
@@ -270,6 +270,13 @@ impl Running {
 }
 
 impl BackgroundTasks {
+    fn start_agent_tasks(&self, server_rpc: Option<TcpListener>, peers: &PeerDirectory, own: Own) {
+        self.start_server_tasks(server_rpc);
+        self.start_transport_tasks(peers);
+        self.start_node_tasks(own);
+        self.start_metrics();
+    }
+
     /// Starts the server-only tasks. Does nothing on a client agent.
     fn start_server_tasks(&self, server_rpc: Option<TcpListener>) {
         let Some(role) = &self.agent.role else { return };

@@ -39,6 +39,8 @@ use crate::{catalog_writer::RaftWriter, remote_exec::RemoteExec, watch};
 
 /// How often a server checks whether its cluster has an ID yet.
 const CLUSTER_ID_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The compiled configuration of a deleted service is freed after two intervals.
+const CACHE_EVICTION_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval of the "No cluster leader" log line while there is no leader.
 const NO_LEADER_LOG_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -209,6 +211,13 @@ impl BackgroundTasks {
         self.spawn_restartable("connect.ca", move |until| {
             let (authority, settings) = (authority.clone(), settings.clone());
             async move { authority.maintain_ca(&settings, until).await }
+        });
+        let cache = role.compile_cache.clone();
+        self.tasks.spawn_until_shutdown("mesh.cache", async move {
+            loop {
+                sleep(CACHE_EVICTION_INTERVAL).await;
+                cache.evict_unused();
+            }
         });
         let remote_services = role.remote_services.clone();
         // Safe to restart after a panic: the task reads the resolvers again.

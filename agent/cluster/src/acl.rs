@@ -303,6 +303,11 @@ impl Acl {
         Ok((credential, caller))
     }
 
+    /// Returns a client agent's last result for a token, whatever its age.
+    pub fn cached(&self, hash: &SecretHash) -> Option<Result<Caller, AclError>> {
+        self.remote_resolver(hash)?.last_result(hash)
+    }
+
     /// Returns the hash of a request's token without looking it up. Falls back to the agent's
     /// default token, and then to [`ANONYMOUS`].
     pub fn token_hash(&self, secret: Option<&str>) -> SecretHash {

@@ -46,6 +46,11 @@ pub(super) fn request_messages(body: Body, max_message_bytes: usize) -> Streamin
     Streaming::new_request(Undecoded, body, None, Some(max_message_bytes))
 }
 
+pub(super) fn response_messages(response: http::Response<Body>) -> Streaming<Bytes> {
+    let status = response.status();
+    Streaming::new_response(Undecoded, response.into_body(), status, None, Some(usize::MAX))
+}
+
 pub(super) fn stream_response(updates: Updates) -> http::Response<Body> {
     let frames = stream::unfold(Some(updates), next_frame);
     let mut response = http::Response::new(Body::new(StreamBody::new(frames)));

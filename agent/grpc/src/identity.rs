@@ -208,7 +208,10 @@ async fn identify_by_acl_token(
     // has one.
     let presented = presented.as_deref().or(peer.is_none().then_some(ANONYMOUS_SECRET));
     let caller = agent.acl.caller(presented).await;
-    let (credential, caller) =
-        caller.map_err(|error| Status::unauthenticated(error.to_string()))?;
+    let (credential, caller) = caller.map_err(|error| match error {
+        // A rejection would delete the proxy's saved state.
+        acl::AclError::NoPrimary { .. } => Status::unavailable(error.to_string()),
+        _ => Status::unauthenticated(error.to_string()),
+    })?;
     Ok(Requester::Other(credential, caller))
 }

@@ -15,6 +15,7 @@ mod gateway;
 mod identity;
 mod mesh;
 mod mesh_service;
+mod recordings;
 mod registration;
 mod relay;
 mod replication;
@@ -30,7 +31,7 @@ use std::sync::Arc;
 
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use lictor_api::{
-    mesh::v1::mesh_server::MeshServer as RelayServer,
+    mesh::v1::{mesh_server::MeshServer as RelayServer, recovery_server::RecoveryServer},
     server::v1::{
         auto_encrypt_server::AutoEncryptServer, forward_server::ForwardServer,
         replication_server::ReplicationServer,
@@ -101,8 +102,10 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
         let relay = relay::Relay::new(agent, shutdown);
         let traffic = TrafficServer::new(relay.clone()).max_decoding_message_size(MAX_REPORT_BYTES);
         let xds = xds::XdsService::Relay(relay.clone());
+        let recovery =
+            RecoveryServer::new(relay.clone()).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
         let mesh = RelayServer::new(relay).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
-        return Routes::new(mesh).add_service(traffic).add_service(xds);
+        return Routes::new(mesh).add_service(traffic).add_service(xds).add_service(recovery);
     }
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()));
     let traffic = traffic.max_decoding_message_size(MAX_REPORT_BYTES);

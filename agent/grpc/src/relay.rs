@@ -4,6 +4,8 @@
 //! does everything else. When the server's stream breaks, the sidecar's stream ends too. The
 //! sidecar then reconnects and may reach another server.
 
+mod recovery;
+
 use std::{future::ready, sync::Arc};
 
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -26,17 +28,18 @@ use lictor_transport::{MAX_REQUEST_BYTES, connections::Connection};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming, metadata::MetadataMap};
 
-use super::{ResponseFuture, ResponseStream, subject};
+use super::{ResponseFuture, ResponseStream, recordings::Recordings};
 
 #[derive(Clone)]
 pub(super) struct Relay {
     pub(super) agent: Arc<Agent>,
     pub(super) shutdown: CancellationToken,
+    pub(super) recordings: Arc<Recordings>,
 }
 
 impl Relay {
     pub(super) fn new(agent: Arc<Agent>, shutdown: CancellationToken) -> Self {
-        Self { agent, shutdown }
+        Self { agent, shutdown, recordings: Arc::default() }
     }
 
     pub(super) async fn connect(&self) -> Result<Connection, Status> {
@@ -85,15 +88,23 @@ impl Relay {
         request: Request<WatchRequest>,
     ) -> ResponseFuture<'_, ResponseStream<WatchResponse>> {
         Box::pin(async move {
-            let mut request = request;
-            let message = request.get_mut();
-            if let Some(id) = subject::local_proxy(&self.agent, message.subject.as_ref())? {
-                message.subject = Some(Subject::ProxyId(id));
+            let mut request = self.prepare_forwarded_request(request);
+            let owner = match self.owner(request.metadata(), request.get_ref()) {
+                Ok(owner) => owner,
+                Err(status) => {
+                    return Err(self.prefer_token_error(request.metadata(), status).await);
+                }
+            };
+            let (is_recorded, message) = (self.may_record(request.metadata()), request.get_mut());
+            if let Some(id) = &owner.proxy.id {
+                message.subject = Some(Subject::ProxyId(id.clone()));
             }
             message.node = self.agent.config.load().node_name.clone();
-            let mut client = self.client().await?;
-            let stream = client.watch(self.prepare_forwarded_request(request)).await?.into_inner();
-            Ok(Response::new(stream.boxed()))
+            let response = self.client().await?.watch(request).await;
+            let response =
+                response.inspect_err(|status| self.forget_if_rejected(&owner, status))?;
+            self.accept_stream(&owner).await;
+            Ok(self.record(is_recorded.then_some(owner), response))
         })
     }
 

@@ -143,7 +143,7 @@ impl Target {
 /// A failure to find the proxy that a `Watch` call names. COMPAT: proxies print these messages, so
 /// they match Consul's where Consul has the same error.
 #[derive(Debug, thiserror::Error)]
-enum SubjectError {
+pub(super) enum SubjectError {
     #[error("a proxy ID, a service ID or a service is required")]
     Missing,
     #[error("unknown service ID: {0}")]
@@ -241,21 +241,23 @@ async fn find_pod(
     Ok(Target::Pod { identity: identity.clone(), pod: pod.clone(), node, registration })
 }
 
-/// Returns the ID of the requested proxy on this agent, or `None` if the request names a service.
+/// Returns the ID and the service of a local proxy, or `None` if the request names a service.
 ///
 /// # Errors
 /// The status of a [`SubjectError`] if the request does not match exactly one local proxy.
 pub(super) fn local_proxy(
     agent: &Agent,
     requested: Option<&Requested>,
-) -> Result<Option<String>, Status> {
+) -> Result<Option<(String, String)>, Status> {
     let target = match requested {
         Some(Requested::ProxyId(id)) => find_proxy(agent, id)?,
         Some(Requested::SidecarFor(id)) => find_sidecar(agent, id, None)?,
         Some(Requested::Service(_)) | None => return Ok(None),
     };
-    match target {
-        Target::Proxy { registration, .. } => Ok(Some(registration.id.to_string())),
+    match &target {
+        Target::Proxy { registration, .. } => {
+            Ok(Some((registration.id.to_string(), target.subject().service().to_owned())))
+        }
         Target::Service(_) | Target::Pod { .. } => Ok(None),
     }
 }

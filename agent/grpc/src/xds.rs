@@ -4,6 +4,7 @@
 //! certificate of one registered sidecar, whatever resources it requests.
 
 mod relay;
+mod replay;
 mod status;
 mod stream;
 

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use lictor_api::{
     error::MISSING_INTENTIONS,
     types::replication::{DatacenterRole, ReplicationReport},
@@ -93,6 +93,8 @@ pub struct Agent {
     pub requests: mpsc::Sender<Request>,
     /// Notifies subscribers after each configuration reload.
     pub reloaded: watch::Sender<()>,
+    /// The JSON of the entry when a client agent last connected an Envoy to a server.
+    pub saved_proxy_defaults: ArcSwapOption<Vec<u8>>,
 }
 
 /// The components that only a server has.

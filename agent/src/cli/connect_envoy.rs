@@ -332,13 +332,15 @@ impl EnvoyCommand {
         let found = lookup::sidecar(client, &id).await?;
         let mut sidecar =
             Sidecar { datacenter: found.datacenter, proxy: found.proxy.unwrap_or_default() };
-        match lookup::default_config(client).await {
-            Ok(defaults) => sidecar.merge_defaults(defaults),
+        let defaults = Box::pin(lookup::defaults(client)).await;
+        let has_servers = !defaults.as_ref().is_ok_and(|it| it.is_saved);
+        match defaults {
+            Ok(defaults) => sidecar.merge_defaults(defaults.config),
             Err(error) => self
                 .report_missing_settings(&[format!("proxy-defaults cannot be read: {error:#}")])?,
         }
         let service = sidecar.proxy.destination_service_name.clone();
-        if !self.bootstrap {
+        if !self.bootstrap && has_servers {
             lookup::check_token(client, &service).await?;
         }
         Ok(Target { id, service, health_listener: None, sidecar: Some(sidecar) })

@@ -3,6 +3,7 @@
 pub(super) mod gateway;
 pub(super) mod limits;
 mod registration;
+mod restart;
 
 use std::{
     collections::BTreeMap,
@@ -16,6 +17,7 @@ use std::{
 use anyhow::{Context, bail};
 use lictor_api::{
     client::{self, Client, Token},
+    mesh::v1::SavedState,
     similar::most_similar,
     types::{agent::AgentService, catalog::ServiceKind},
     upstream::{self, Upstream},
@@ -38,6 +40,7 @@ use self::{
     gateway::{GatewayFlags, GatewayKind, Selection, first_set_flag},
     limits::LimitFlags,
     registration::{REQUEST_TIMEOUT, Registration},
+    restart::{RestartFlags, saved_lookups},
 };
 
 /// Flags of `connect proxy`.
@@ -79,6 +82,8 @@ pub struct ProxyCommand {
     gateway_flags: GatewayFlags,
     #[command(flatten)]
     limits: LimitFlags,
+    #[command(flatten)]
+    restart: RestartFlags,
     /// The agent's gRPC address: host:port, https://host:port or unix://PATH; the HTTP address by
     /// default
     #[arg(long, env = "CONSUL_GRPC_ADDR")]
@@ -141,7 +146,7 @@ Examples:
       Register and run a mesh gateway that other datacenters reach at dc1.example.com:443.
   kill -USR2 PID
       Upgrade a running proxy to the installed binary. Its ports stay open, and existing
-      connections continue in the old process for up to an hour.";
+      connections continue in the old process for up to -upgrade-drain.";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
         let level = match log_level::parse(&self.log_level) {
@@ -182,6 +187,7 @@ impl ProxyCommand {
             register_id: String::new(),
             gateway_flags: arguments.gateway_flags,
             limits: arguments.limits,
+            restart: RestartFlags::default(),
             grpc_addr: arguments.grpc_addr,
             grpc_ca_file: arguments.grpc_ca_file,
             pprof_addr: None,
@@ -197,10 +203,13 @@ impl ProxyCommand {
         let api = self.api.config()?;
         let upstreams = self.upstreams()?;
         let (address, tls) = self.agent(&api, client.base())?;
+        let state_file = self.restart.state_file(&self.describe_selection())?;
+        let saved = Box::pin(saved_lookups(state_file.as_ref(), client)).await;
+        let registers_later = saved.is_some() && self.register;
         // This may register a gateway, so it follows the validation of the other flags.
         let Role { subject, registration, health_listener } = match self.gateway_flags.kind() {
-            Some(kind) => Box::pin(self.gateway_role(kind, client)).await?,
-            None => self.sidecar_role(client).await?,
+            Some(kind) => Box::pin(self.gateway_role(kind, client, saved)).await?,
+            None => self.sidecar_role(client, saved).await?,
         };
         self.print(&subject, &upstreams, health_listener);
         let credential = match api.token {
@@ -210,7 +219,14 @@ impl ProxyCommand {
         };
         let metrics = Metrics::install().context("starting the metrics")?;
         let config = Config {
-            source: Source::Servers(Servers { addresses: vec![address], tls, credential, subject }),
+            source: Source::Servers(Servers {
+                addresses: vec![address],
+                tls,
+                credential,
+                subject,
+                state_file,
+                registers_later,
+            }),
             upstreams: Upstreams::Fixed(upstreams),
             public_listener: self.listen,
             gateway_health_listener: health_listener,
@@ -218,9 +234,22 @@ impl ProxyCommand {
             local_app: self.service_addr,
             admin: self.admin_bind,
             metrics: self.metrics_bind.map(|address| (address, metrics)),
-            limits: self.limits.limits(),
+            limits: self.restart.apply(self.limits.limits()),
         };
         Ok((config, registration))
+    }
+
+    /// Names the proxy by its flags, without a lookup.
+    fn describe_selection(&self) -> String {
+        let flags = [
+            ("sidecar for", &self.sidecar_for),
+            ("proxy", &self.proxy_id),
+            ("service", &self.service),
+        ];
+        let given =
+            flags.into_iter().filter_map(|(name, value)| Some([name, non_empty_flag(value)?]));
+        let kind = self.gateway_flags.kind().map(GatewayKind::name);
+        Vec::from_iter(kind.into_iter().chain(given.flatten())).join(" ")
     }
 
     /// Rejects the flags of gateways without `-gateway`, and the flags of sidecars with it.
@@ -248,7 +277,12 @@ impl ProxyCommand {
         )
     }
 
-    async fn gateway_role(&self, kind: GatewayKind, client: &Client) -> anyhow::Result<Role> {
+    async fn gateway_role(
+        &self,
+        kind: GatewayKind,
+        client: &Client,
+        saved: Option<SavedState>,
+    ) -> anyhow::Result<Role> {
         if self.gateway_flags.has_address() && !self.register && !kind.has_health_listener() {
             output::print_error_line(
                 "Warning: -address has no effect without -register: the gateway listens at its \
@@ -260,7 +294,21 @@ impl ProxyCommand {
             proxy_id: non_empty_flag(&self.proxy_id),
             register: self.register,
         };
-        let gateway = self.gateway_flags.resolve(kind, selection, client).await?;
+        let gateway = match saved {
+            Some(_) if self.register => self.gateway_flags.register(kind, selection, None).await?,
+            Some(saved) if !saved.proxy_id.is_empty() => {
+                let health_listener = self
+                    .gateway_flags
+                    .health_listener(kind)?
+                    .or(saved.health_listener.parse().ok());
+                return Ok(Role {
+                    subject: Subject::ProxyId(saved.proxy_id),
+                    registration: None,
+                    health_listener,
+                });
+            }
+            _ => self.gateway_flags.resolve(kind, selection, client).await?,
+        };
         Ok(Role {
             subject: Subject::ProxyId(gateway.id),
             registration: gateway.registration,
@@ -268,8 +316,12 @@ impl ProxyCommand {
         })
     }
 
-    async fn sidecar_role(&self, client: &Client) -> anyhow::Result<Role> {
-        let subject = self.subject(client).await?;
+    async fn sidecar_role(
+        &self,
+        client: &Client,
+        saved: Option<SavedState>,
+    ) -> anyhow::Result<Role> {
+        let subject = self.subject(client, saved).await?;
         let registration = match (self.register, &self.service, self.listen) {
             (false, ..) => None,
             (true, Some(service), Some(listen)) => {
@@ -315,13 +367,17 @@ impl ProxyCommand {
 
     /// Returns the proxy to run. `-sidecar-for` is resolved immediately, so that a wrong name fails
     /// instead of waiting silently.
-    async fn subject(&self, client: &Client) -> anyhow::Result<Subject> {
+    async fn subject(&self, client: &Client, saved: Option<SavedState>) -> anyhow::Result<Subject> {
         match (
             non_empty_flag(&self.sidecar_for),
             non_empty_flag(&self.proxy_id),
             non_empty_flag(&self.service),
         ) {
-            (Some(id), None, None) => Ok(Subject::ProxyId(find_sidecar_id(client, id).await?)),
+            (Some(id), None, None) => Ok(match saved {
+                None => Subject::ProxyId(find_sidecar_id(client, id).await?),
+                Some(saved) if saved.proxy_id.is_empty() => Subject::SidecarFor(id.to_owned()),
+                Some(saved) => Subject::ProxyId(saved.proxy_id),
+            }),
             (None, Some(id), None) => Ok(Subject::ProxyId(id.to_owned())),
             (None, None, Some(name)) => Ok(Subject::Service(name.to_owned())),
             (None, None, None) => bail!("one of -sidecar-for, -proxy-id or -service is required"),

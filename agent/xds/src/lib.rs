@@ -21,6 +21,7 @@ mod matcher;
 mod message;
 mod outbound;
 mod path_pattern;
+mod recording;
 mod request;
 mod resource;
 mod retries;
@@ -32,6 +33,7 @@ mod translator;
 mod transparent;
 
 pub use self::{
+    recording::Recording,
     request::{EnvoyVersion, Greeting, Node, Rejection, Request},
     resource::{Kind, Problem, Resources},
     session::{Session, TooManyNames},

@@ -30,6 +30,10 @@ impl Kind {
         Self::Routes,
     ];
 
+    pub(crate) fn of_type_url(url: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| it.type_url() == url)
+    }
+
     pub fn type_url(self) -> &'static str {
         match self {
             Self::Secret => "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret",
@@ -146,7 +150,7 @@ impl Group {
 /// All resources of one Envoy.
 #[derive(Default)]
 pub struct Resources {
-    by_kind: [BTreeMap<String, Arc<Resource>>; Kind::ALL.len()],
+    pub(crate) by_kind: [BTreeMap<String, Arc<Resource>>; Kind::ALL.len()],
     pub(crate) problems: Vec<Problem>,
 }
 

@@ -53,7 +53,7 @@ impl Session {
     /// # Errors
     /// The stream must end.
     pub fn receive(&mut self, request: Request) -> Result<(), TooManyNames> {
-        let Some(kind) = Kind::ALL.into_iter().find(|it| it.type_url() == request.type_url) else {
+        let Some(kind) = Kind::of_type_url(&request.type_url) else {
             return Ok(());
         };
         let adds_names = !request.subscribe.is_empty() || !request.initial_versions.is_empty();
@@ -112,6 +112,10 @@ impl Session {
 
     pub fn awaits_acknowledgement(&self) -> bool {
         self.channels.iter().any(Channel::awaits_acknowledgement)
+    }
+
+    pub fn has_sent_listeners(&self) -> bool {
+        self.channel(Kind::Listener).has_responded()
     }
 
     fn channel(&self, kind: Kind) -> &Channel {

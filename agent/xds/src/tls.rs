@@ -46,6 +46,17 @@ pub(crate) fn certificate(leaf: &LeafCert) -> Resource {
     resource
 }
 
+/// Returns the chain in a resource from [`certificate`].
+pub(crate) fn certificate_pem(resource: &Resource) -> Option<String> {
+    let secret::Type::TlsCertificate(found) =
+        Secret::decode(&*resource.content.bytes).ok()?.r#type?
+    else {
+        return None;
+    };
+    let Specifier::InlineString(pem) = found.certificate_chain?.specifier? else { return None };
+    Some(pem)
+}
+
 pub(crate) fn roots(bundle: &TrustBundle) -> Resource {
     let roots = bundle.roots_der.iter().map(|der| pem::Pem::new("CERTIFICATE", der.clone()));
     let pem = pem::encode_many(&roots.collect::<Vec<_>>());

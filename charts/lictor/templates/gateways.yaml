@@ -113,6 +113,7 @@ spec:
             {{- range $at, $_ := .extraVolumes }}
             - {name: userconfig-{{ $at }}, mountPath: {{ printf "/consul/userconfig/%s" .name | quote }}, readOnly: true}
             {{- end }}
+            - {name: lictor-sidecar-state, mountPath: /var/run/lictor-state}
       volumes:
         # Kubelet starts the container once the servers have written the root certificates.
         - name: lictor-sidecar
@@ -129,4 +130,5 @@ spec:
         - name: userconfig-{{ $at }}
           {{ .type }}: { {{- eq .type "secret" | ternary "secretName" "name" }}: {{ quote .name }}{{ with .items }}, items: {{ toJson . }}{{ end }}}
         {{- end }}
+        - {name: lictor-sidecar-state, emptyDir: {medium: Memory}}
 {{- end }}

@@ -7,7 +7,7 @@ use lictor_api::contract::{ENV_SHUTDOWN_DELAY, POD_ADMIN_PORT};
 use serde_json::{Value, json};
 
 use super::{
-    mutate::sidecar_volume,
+    mutate::{sidecar_volume, state_volume},
     prometheus,
     resources::resources,
     sidecar::{container_env, ready_action, ready_variable, security_context, volume_mounts},
@@ -52,7 +52,7 @@ pub fn pod_spec(
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
         "containers": [container],
-        "volumes": [sidecar_volume(&config.audience)],
+        "volumes": [sidecar_volume(&config.audience), state_volume()],
         "imagePullSecrets": secrets,
         "securityContext": {"sysctls": [{"name": UNPRIVILEGED_PORT_SYSCTL, "value": "0"}]},
         "terminationGracePeriodSeconds": grace,

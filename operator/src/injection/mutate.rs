@@ -35,7 +35,7 @@ use crate::{
     config::Config,
     contract::{
         INJECT_MANAGED_BY, INJECT_STATUS, INJECTED, REDIRECT, SCRAPE_STATUS, SIDECAR,
-        SIDECAR_DIGEST, UNPRIVILEGED_PORT_SYSCTL, VOLUME,
+        SIDECAR_DIGEST, STATE_VOLUME, UNPRIVILEGED_PORT_SYSCTL, VOLUME,
     },
 };
 
@@ -82,6 +82,7 @@ pub fn mutate(
     set_relay_variables(&mut init_containers[0], &relays);
     if !is_repeated {
         put_volume(array_field(spec, "volumes"), sidecar_volume(&config.audience));
+        put_volume(array_field(spec, "volumes"), state_volume());
     }
     for name in &config.sidecar.image_pull_secrets {
         let secrets = array_field(spec, "imagePullSecrets");
@@ -253,8 +254,13 @@ fn upsert_container(containers: &mut Vec<Value>, place: usize, container: Value)
     containers.insert(place, merged);
 }
 
+/// The state includes private keys, which must not reach the node's disk.
+pub(super) fn state_volume() -> Value {
+    json!({"name": STATE_VOLUME, "emptyDir": {"medium": "Memory"}})
+}
+
 fn put_volume(volumes: &mut Vec<Value>, volume: Value) {
-    match volumes.iter_mut().find(|other| other["name"] == VOLUME) {
+    match volumes.iter_mut().find(|other| other["name"] == volume["name"]) {
         Some(other) => *other = volume,
         None => volumes.push(volume),
     }

@@ -16,7 +16,7 @@ use lictor_api::{
         ENV_IGNORE_CONSUL_ANNOTATIONS, ENV_LIFECYCLE, ENV_LOG_JSON, ENV_LOG_LEVEL, ENV_METRICS,
         ENV_METRICS_MERGE, ENV_METRICS_PATH, ENV_OPTIONAL_IDENTITY, ENV_POD_UID, ENV_POST_QUANTUM,
         ENV_READY, ENV_SERVER_NAME, ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT,
-        POD_FILES, REDIRECTED_PORT, REDIRECTING_USER,
+        POD_FILES, POD_STATE, REDIRECTED_PORT, REDIRECTING_USER,
     },
     proxy_config::Place,
     upstream::Upstream,
@@ -36,7 +36,7 @@ use crate::{
     config::{self, Config},
     contract::{
         ENABLED, FIXED_PORTS, READY_PORT, SIDECAR, SIDECAR_IMAGE_UID, SIDECAR_PROGRAM,
-        TRANSPARENT_PROXY, TRANSPARENT_STATUS, VOLUME,
+        STATE_VOLUME, TRANSPARENT_PROXY, TRANSPARENT_STATUS, VOLUME,
     },
     pod,
 };
@@ -395,7 +395,10 @@ pub(super) fn ready_action() -> Value {
 }
 
 pub(super) fn volume_mounts() -> Value {
-    json!([{"name": VOLUME, "mountPath": POD_FILES, "readOnly": true}])
+    json!([
+        {"name": VOLUME, "mountPath": POD_FILES, "readOnly": true},
+        {"name": STATE_VOLUME, "mountPath": POD_STATE},
+    ])
 }
 
 /// Returns the container's complete `env` list.

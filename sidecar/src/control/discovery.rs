@@ -18,12 +18,13 @@ use std::{
     error::Error as _,
     ops::ControlFlow,
     pin::pin,
+    sync::Arc,
     time::{Duration, Instant, SystemTime},
 };
 
 use lictor_api::{
     error::chain,
-    mesh::{CLUSTER_ID, PROTOCOL_VERSION, pacing, v1},
+    mesh::{CLUSTER_ID, PROTOCOL_VERSION, pacing, saved::SAVED_STATE_KEY, v1},
 };
 use lictor_runtime::{Backoff, backoff::jittered_delay};
 use tokio::{
@@ -36,6 +37,7 @@ use crate::{
     access_log::failures::FailedPeer,
     config::{ServerAddress, Servers, Subject},
     control::{
+        saver::{Saver, StreamDetails, owner},
         servers,
         snapshot::{Snapshot, StaleFilter},
         state::State,
@@ -94,18 +96,19 @@ const REOPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// # Errors
 /// A server sent a final status before any message was received. Later failures are retried.
 pub(crate) async fn run(
-    config: &Servers,
-    state: &State,
+    saver: &Saver<'_>,
     connection: &watch::Sender<Option<Channel>>,
 ) -> Result<Infallible, error::Error> {
+    let Saver { config, state, .. } = *saver;
     let mut backoff = Backoff::new(pacing::STREAM_RETRY.0, pacing::STREAM_RETRY.1);
     let mut served = false;
     let mut order = StaleFilter::default();
     let mut outage = OutageLogger::default();
     loop {
         let mut received = false;
-        let ended = read_stream(config, state, connection, &mut order, &mut received).await;
+        let ended = read_stream(saver, connection, &mut order, &mut received).await;
         connection.send_replace(None);
+        saver.end_stream();
         metrics::server_connected(false);
         if received {
             served = true;
@@ -113,11 +116,14 @@ pub(crate) async fn run(
             outage = OutageLogger { is_unreachable: state.has_no_identity(), is_refused: false };
             backoff.reset_delay();
         }
+        if matches!(&ended, Err(Error::Status(status)) if servers::rejects_token(status)) {
+            saver.discard().await;
+        }
         let failure = match ended {
             Ok(ControlFlow::Continue(())) => continue,
             Ok(ControlFlow::Break(())) => Error::Ended,
             Err(Error::Status(status))
-                if !served && servers::is_fatal_at_startup(&config.credential, status.code()) =>
+                if !served && servers::is_fatal_at_startup(config, status.code()) =>
             {
                 return Err(error::Error::Refused { what: "a configuration", status });
             }
@@ -169,18 +175,21 @@ impl OutageLogger {
 /// the local upstreams changed and a new stream should open immediately. Sets `received` when the
 /// first message is applied.
 async fn read_stream(
-    config: &Servers,
-    state: &State,
+    saver: &Saver<'_>,
     connection: &watch::Sender<Option<Channel>>,
     order: &mut StaleFilter,
     received: &mut bool,
 ) -> Result<ControlFlow<()>, Error> {
+    let Saver { config, state, .. } = *saver;
     let mut upstreams = state.local_upstreams.subscribe();
     let mut wanted = request(config, &upstreams.borrow_and_update());
     // A sidecar with an identity must keep its routes, or its mesh traffic would leave unencrypted.
     wanted.allows_no_identity &= state.certs.current().borrow().is_none();
     let mut stream = ConfigStream::open(config, wanted.clone()).await?;
-    order.begin_stream(&stream.cluster_id);
+    order.begin_stream(&stream.details.cluster_id);
+    if let Some(cluster_id) = saver.restored_cluster.get() {
+        order.set_first_cluster(cluster_id);
+    }
     let mut snapshot = state.snapshot.borrow().as_ref().clone();
     let mut moving = pin!(sleep(jittered_delay(MAX_STREAM_AGE)));
     loop {
@@ -192,8 +201,8 @@ async fn read_stream(
                 match timeout(REOPEN_TIMEOUT, ConfigStream::open(config, wanted.clone())).await {
                     Ok(Ok(next)) => {
                         stream = next;
-                        order.begin_stream(&stream.cluster_id);
-                        connection.send_replace(Some(stream.channel.clone()));
+                        order.begin_stream(&stream.details.cluster_id);
+                        connection.send_replace(Some(stream.details.channel.clone()));
                     }
                     Ok(Err(error)) => {
                         let error = chain(&error);
@@ -220,7 +229,7 @@ async fn read_stream(
             *received = true;
             metrics::server_connected(true);
             state.server_failure.send_replace(None);
-            connection.send_replace(Some(stream.channel.clone()));
+            connection.send_replace(Some(stream.details.channel.clone()));
             tracing::info!(index = message.index, "configuration stream open");
         }
         // Only a whole configuration shows whether a change has corrected the skipped item.
@@ -229,6 +238,7 @@ async fn read_stream(
             let deadline = moving.deadline().min(soon);
             moving.as_mut().reset(deadline);
         }
+        Box::pin(saver.record(&stream.details, &message)).await;
         for rejected in snapshot.apply(message) {
             let error = chain(&rejected);
             tracing::error!(%error, "ignoring invalid configuration from the server");
@@ -259,9 +269,7 @@ fn report_unsupported(now: &Snapshot, state: &State) {
 /// An open stream, and the channel that keeps its connection alive.
 struct ConfigStream {
     messages: Streaming<v1::WatchResponse>,
-    channel: Channel,
-    /// Empty if the server has sent none.
-    cluster_id: String,
+    details: Arc<StreamDetails>,
 }
 
 impl ConfigStream {
@@ -269,7 +277,8 @@ impl ConfigStream {
     async fn open(config: &Servers, message: v1::WatchRequest) -> Result<Self, Error> {
         let channel = servers::connect(config).await?;
         let mut client = servers::mesh_client(channel.clone());
-        let request = servers::request(&config.credential, message).await?;
+        let request = servers::request(&config.credential, message.clone()).await?;
+        let owner = owner(config, &request);
         let response = timeout(OPEN_TIMEOUT, client.watch(request))
             .await
             .map_err(|_| {
@@ -277,13 +286,23 @@ impl ConfigStream {
                 Box::new(tonic::Status::deadline_exceeded(reason))
             })?
             .map_err(Box::new)?;
-        let cluster_id = response.metadata().get(CLUSTER_ID).and_then(|id| id.to_str().ok());
-        let cluster_id = cluster_id.unwrap_or_default().to_owned();
-        Ok(Self { messages: response.into_inner(), channel, cluster_id })
+        let [cluster_id, saved_state] = [CLUSTER_ID, SAVED_STATE_KEY].map(|key| {
+            response
+                .metadata()
+                .get(key)
+                .and_then(|it| it.to_str().ok())
+                .unwrap_or_default()
+                .to_owned()
+        });
+        let details = StreamDetails { channel, request: message, owner, cluster_id, saved_state };
+        Ok(Self { messages: response.into_inner(), details: Arc::new(details) })
     }
 }
 
-fn request(config: &Servers, upstreams: &[lictor_api::upstream::Upstream]) -> v1::WatchRequest {
+pub(super) fn request(
+    config: &Servers,
+    upstreams: &[lictor_api::upstream::Upstream],
+) -> v1::WatchRequest {
     use v1::watch_request::Subject as Wire;
     let subject = match &config.subject {
         Subject::ProxyId(id) => Wire::ProxyId(id.clone()),
@@ -327,7 +346,14 @@ mod tests {
     #[test]
     fn request_has_the_mesh_gateway_mode_of_each_upstream() {
         let (credential, subject) = (Credential::Anonymous, Subject::Service("web".to_owned()));
-        let config = Servers { addresses: Vec::new(), tls: None, credential, subject };
+        let config = Servers {
+            state_file: None,
+            registers_later: false,
+            addresses: Vec::new(),
+            tls: None,
+            credential,
+            subject,
+        };
         let upstreams = ["api:80:dc2?mesh_gateway_mode=local", "db:81"]
             .map(|text| text.parse::<lictor_api::upstream::Upstream>().unwrap());
         let sent = request(&config, &upstreams);

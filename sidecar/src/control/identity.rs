@@ -1,6 +1,6 @@
 //! Obtains and renews the sidecar's certificate through `Mesh.Sign`.
 //!
-//! Each certificate gets a new P-256 key, which never leaves memory. The certificate is renewed:
+//! Each certificate gets a new P-256 key. The certificate is renewed:
 //!
 //! - at 70% of its lifetime, minus some jitter;
 //! - within 30 seconds of a change of the roots, or a fifth of the remaining lifetime if that is
@@ -32,11 +32,10 @@ use std::{
 
 use lictor_api::{
     error::chain,
-    mesh::{PROTOCOL_VERSION, pacing, v1},
+    mesh::{PROTOCOL_VERSION, pacing, saved, v1},
 };
 use lictor_runtime::{Backoff, Tasks};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, transport::Channel};
@@ -194,7 +193,7 @@ async fn maintain(
         let signed = Box::pin(sign(config, channel, &service, purpose, is_renewal)).await;
         drop(permit);
         match signed {
-            Ok((leaf, roots)) => {
+            Ok((saved, leaf, roots)) => {
                 let summary = leaf.summary().clone();
                 tracing::info!(spiffe_id = %summary.spiffe_id, lifetime = ?lifetime(&summary),
                     "certificate issued");
@@ -203,10 +202,7 @@ async fn maintain(
                 if let Some(roots) = &roots {
                     state.certs.set_first_roots(Arc::clone(roots));
                 }
-                match purpose {
-                    Purpose::Identity | Purpose::LinkedService(_) => state.certs.set_leaf(leaf),
-                    Purpose::GatewayListeners => drop(state.listener_leaf.send_replace(Some(leaf))),
-                }
+                state.set_certificate(saved, leaf);
                 tokio::select! {
                     () = wait_for_renewal(&summary, roots, state, known, known_roots) => {}
                     () = wait_for_other_names(state, &gateway_names), if is_for_listeners => {}
@@ -219,7 +215,7 @@ async fn maintain(
             Err(Error::Status { source, .. })
                 if issued.is_none()
                     && matches!(purpose, Purpose::Identity)
-                    && servers::is_fatal_at_startup(&config.credential, source.code()) =>
+                    && servers::is_fatal_at_startup(config, source.code()) =>
             {
                 return Err(error::Error::Refused { what: "a certificate", status: source });
             }
@@ -289,7 +285,7 @@ async fn sign(
     service: &str,
     purpose: Purpose<'_>,
     is_renewal: bool,
-) -> Result<(Leaf, Option<Arc<Roots>>), Error> {
+) -> Result<(v1::SavedCertificate, Leaf, Option<Arc<Roots>>), Error> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let csr = CertificateParams::default().serialize_request(&key)?;
     let message = v1::SignRequest {
@@ -315,16 +311,24 @@ async fn sign(
         })?
         .map_err(status)?
         .into_inner();
-    let chain = response.chain_der.into_iter().map(CertificateDer::from).collect();
-    let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
+    let slot = match purpose {
+        Purpose::Identity => saved::IDENTITY_SLOT,
+        Purpose::GatewayListeners => saved::LISTENERS_SLOT,
+        Purpose::LinkedService(_) => service,
+    };
+    let saved = v1::SavedCertificate {
+        slot: slot.to_owned(),
+        chain_der: response.chain_der,
+        key_der: key.serialize_der(),
+    };
     let roots = response.roots.map(Roots::try_from).transpose()?;
-    let leaf = Leaf::from_der(chain, key)?;
+    let leaf = Leaf::try_from(&saved)?;
     // A pod gets its own certificate if it requests a name that is not linked.
     let issued = leaf.summary().spiffe_id.service_name().unwrap_or_default();
     if matches!(purpose, Purpose::LinkedService(_)) && !issued.eq_ignore_ascii_case(service) {
         return Err(Error::OtherService { service: service.to_owned(), issued: issued.to_owned() });
     }
-    Ok((leaf, roots.map(Arc::new)))
+    Ok((saved, leaf, roots.map(Arc::new)))
 }
 
 /// Returns whether peers accept the current certificate as that of the `registered` service.

@@ -48,7 +48,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a received message. It fits a configuration with about 500,000 instances.
-const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
+pub(super) const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 
 /// A failure to send a request to any server.
 #[derive(Debug, thiserror::Error)]
@@ -149,8 +149,13 @@ async fn read_token_file(path: &Path) -> Result<String, Error> {
 /// This is never true in a pod, where the token file and the pod's registration can still change.
 /// The sidecar keeps retrying and reports the reason through its readiness. If it exited,
 /// Kubernetes would only restart it with increasing delays.
-pub(crate) fn is_fatal_at_startup(credential: &Credential, code: tonic::Code) -> bool {
-    is_final(code) && !matches!(credential, Credential::TokenFile(_))
+pub(crate) fn is_fatal_at_startup(config: &Servers, code: tonic::Code) -> bool {
+    let is_expected = code == tonic::Code::NotFound && config.registers_later;
+    is_final(code) && !config.credential.is_of_pod() && !is_expected
+}
+
+pub(crate) fn rejects_token(status: &tonic::Status) -> bool {
+    matches!(status.code(), tonic::Code::PermissionDenied | tonic::Code::Unauthenticated)
 }
 
 /// Returns whether a status rejects this sidecar, as opposed to reporting a temporary failure.

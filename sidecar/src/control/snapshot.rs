@@ -88,6 +88,13 @@ impl StaleFilter {
         cluster_id.clone_into(&mut self.stream_cluster);
     }
 
+    /// Names the cluster of a configuration that has not come from a stream.
+    pub(crate) fn set_first_cluster(&mut self, cluster_id: &str) {
+        if self.applied_cluster.is_empty() {
+            cluster_id.clone_into(&mut self.applied_cluster);
+        }
+    }
+
     /// Returns whether `message`, received at `now`, may be applied to `current`.
     pub(crate) fn admits(
         &mut self,

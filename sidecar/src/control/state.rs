@@ -16,7 +16,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use lictor_api::{mesh::v1::ReportedProblem, upstream::Upstream};
+use lictor_api::{
+    mesh::{
+        saved::LISTENERS_SLOT,
+        v1::{ReportedProblem, SavedCertificate},
+    },
+    upstream::Upstream,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -43,6 +49,8 @@ pub(crate) struct State {
     pub(crate) post_quantum: bool,
     /// The mesh certificate with the host names of an ingress gateway.
     pub(crate) listener_leaf: watch::Sender<Option<Leaf>>,
+    /// The certificates for the saved state, by slot. A gateway shares them with its linked services.
+    pub(crate) issued: watch::Sender<BTreeMap<String, Arc<SavedCertificate>>>,
     pub(crate) dns: Arc<DnsCache>,
     pub(crate) snapshot: watch::Sender<Arc<Snapshot>>,
     pub(crate) policy: watch::Sender<Option<Arc<Policy>>>,
@@ -117,6 +125,7 @@ impl State {
             certs: Certs::new(post_quantum),
             post_quantum,
             listener_leaf: watch::Sender::default(),
+            issued: watch::Sender::default(),
             dns: Arc::default(),
             snapshot: watch::Sender::default(),
             policy: watch::Sender::default(),
@@ -149,6 +158,14 @@ impl State {
         self.update_link_failures(&before, &snapshot);
         self.publish_to_linked_services(&before, &snapshot);
         self.replace_snapshot(snapshot);
+    }
+
+    pub(crate) fn set_certificate(&self, saved: SavedCertificate, leaf: Leaf) {
+        match saved.slot == LISTENERS_SLOT {
+            true => drop(self.listener_leaf.send_replace(Some(leaf))),
+            false => self.certs.set_leaf(leaf),
+        }
+        self.issued.send_modify(|issued| drop(issued.insert(saved.slot.clone(), Arc::new(saved))));
     }
 
     fn replace_snapshot(&self, snapshot: Snapshot) {
@@ -185,7 +202,9 @@ impl State {
         let affects_all = before.roots != now.roots || !Arc::ptr_eq(&before.revoked, &now.revoked);
         self.linked.send_if_modified(|states| {
             let mut has_other_services = false;
-            for (_, state) in states.extract_if(.., |name, _| now.served_service(name).is_none()) {
+            for (name, state) in states.extract_if(.., |name, _| now.served_service(name).is_none())
+            {
+                self.issued.send_if_modified(|issued| issued.remove(&name).is_some());
                 // This ends the service's open connections.
                 state.policy.send_replace(Some(Arc::new(Policy::without_rules(false))));
                 has_other_services = true;
@@ -214,6 +233,7 @@ impl State {
 
     fn for_linked_service(&self, name: &str) -> Self {
         Self {
+            issued: self.issued.clone(),
             dns: Arc::clone(&self.dns),
             failures: Arc::clone(&self.failures),
             telemetry: Arc::clone(&self.telemetry),

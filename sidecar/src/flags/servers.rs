@@ -94,6 +94,8 @@ impl ControlFlags {
         let token_file = self.token_file.or_else(|| pod.then(|| pod_file(TOKEN_FILE)));
         let roots = TrustedCas::File(self.roots_file);
         Ok(Servers {
+            state_file: None,
+            registers_later: false,
             addresses,
             tls: self.server_name.map(|name| ServerTls { roots, server_name: Some(name) }),
             credential: token_file.map_or(acl_token, Credential::TokenFile),
@@ -113,6 +115,8 @@ impl ControlFlags {
             }
         };
         Ok(Servers {
+            state_file: None,
+            registers_later: false,
             addresses: vec![address],
             tls: tls.map(|tls| ServerTls {
                 roots: TrustedCas::Pem(tls.ca_pem),

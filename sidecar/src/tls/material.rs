@@ -112,7 +112,8 @@ impl Roots {
 
     /// Returns whether this set of root certificates includes every root in `other`.
     pub(crate) fn contains_all_roots(&self, other: &Self) -> bool {
-        other.der.iter().all(|root| self.der.contains(root))
+        // A renewed root has the same subject and key, so its peers stay verified.
+        other.anchors.iter().all(|root| self.anchors.contains(root))
     }
 
     pub(crate) fn anchors(&self) -> &[TrustAnchor<'static>] {
@@ -130,6 +131,15 @@ impl TryFrom<v1::Roots> for Roots {
 
     fn try_from(roots: v1::Roots) -> Result<Self, Self::Error> {
         Self::from_der(&roots.trust_domain, roots.roots_der)
+    }
+}
+
+impl TryFrom<&v1::SavedCertificate> for Leaf {
+    type Error = CertificateError;
+
+    fn try_from(saved: &v1::SavedCertificate) -> Result<Self, Self::Error> {
+        let chain = saved.chain_der.iter().cloned().map(CertificateDer::from).collect();
+        Self::from_der(chain, PrivateKeyDer::Pkcs8(saved.key_der.clone().into()))
     }
 }
 

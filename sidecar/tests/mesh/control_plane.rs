@@ -93,6 +93,8 @@ async fn receives_fifty_thousand_instances() {
 fn pod_config(server: &Server, folder: &Path, name: &str) -> Config {
     Config {
         source: Source::Servers(Servers {
+            state_file: None,
+            registers_later: false,
             addresses: vec![
                 format!("https://localhost:{}", server.address.port()).parse().unwrap(),
             ],

@@ -24,7 +24,14 @@ fn unix_socket_config(dir: &Path, server: SocketAddr, tls: Option<ServerTls>) ->
     });
     let (addresses, subject) =
         (vec![ServerAddress::Unix(path)], Subject::Service("web".to_owned()));
-    let servers = Servers { addresses, tls, credential: Credential::Anonymous, subject };
+    let servers = Servers {
+        state_file: None,
+        registers_later: false,
+        addresses,
+        tls,
+        credential: Credential::Anonymous,
+        subject,
+    };
     Config { source: Source::Servers(servers), ..config(server, "web") }
 }
 

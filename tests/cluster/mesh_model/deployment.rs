@@ -26,7 +26,7 @@ use super::{
     topology::{Caller, Dc, Instance, Node, Part},
 };
 use crate::{
-    federation::{self, Federation, get, send_until_accepted, wait_for},
+    federation::{self, Federation, MANAGEMENT_TOKEN, get, send_until_accepted, wait_for},
     host::{Host, write_entry},
 };
 
@@ -50,6 +50,7 @@ impl Deployment {
             let path = "/v1/internal/qualified-namespaces/prod";
             put(mesh.server(model, dc), path, &Value::Null);
         }
+        mesh.run_snapshot_command(Node::Server(Dc::Dc2, 1), "save");
         listeners::write_certificate(&mesh, model);
         mesh.write_entries(model);
         let instances = model.instances.iter().flat_map(|instance| instance.processes());
@@ -152,6 +153,30 @@ impl Deployment {
         let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
         let config = json!({"Provider": "consul", "Config": {"PrivateKey": key}});
         put(self.server(model, Dc::Dc1), "/v1/connect/ca/configuration", &config);
+    }
+
+    pub(super) fn run_snapshot_command(&self, server: Node, verb: &str) {
+        let command = format!("consul snapshot {verb} -token {MANAGEMENT_TOKEN} saved.snap");
+        wait_for(&command, || {
+            let output = self.machine(server).sh(&command);
+            output.status.success().then_some(()).ok_or_else(|| format!("{output:?}"))
+        });
+    }
+
+    pub(super) fn upgrade_agent(&mut self, node: Node) {
+        self.host_of(Part::Agent(node)).machine.upgrade();
+    }
+
+    /// A proxy opens its port only when it has a configuration.
+    pub(super) fn restart_without_servers(&mut self, part: Part) {
+        let servers = part.node().unwrap().dc().servers().map(Part::Agent);
+        servers.into_iter().for_each(|it| self.signal(it, Signal::SIGSTOP));
+        self.kill_process(part);
+        self.start_process(part);
+        let port = Registration::of(part).public_port().unwrap();
+        self.host_of(part)
+            .wait_for_output(&format!("ss -Hltn sport = {port} | head -1 | wc -l"), "1");
+        servers.into_iter().for_each(|it| self.signal(it, Signal::SIGCONT));
     }
 
     pub(super) fn delay_wan(&self, model: &Model) {

@@ -2,10 +2,10 @@
 //! still include the main combinations.
 
 use super::{
-    model::{Access, Fault, Mode, Model, Resolver},
+    model::{Access, Fault, Mode, Model, Resolver, Source},
     operations::Operation::{self, *},
     sequence::generate,
-    topology::{Dc, Flow, Instance, Node, Part, Service},
+    topology::{Caller, Dc, Flow, Instance, Node, Part, Service},
 };
 
 pub(super) const FIXED_SEEDS: [u64; 2] = [18664, 5055];
@@ -27,6 +27,16 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
     Break(HTTP_APPLICATION, Fault::Hung),
     Repair(TCP_APPLICATION),
     Repair(HTTP_APPLICATION),
+];
+
+/// The deny must hold throughout.
+pub(super) const ROUTINE_WORK: [Operation; 6] = [
+    SetIntention(Source::Caller(Caller::Web), Service::Feed, Some(Access::Deny)),
+    UpgradeAgent(Node::Apps(Dc::Dc2, 2)),
+    UpgradeAgent(Node::Server(Dc::Dc1, 1)),
+    RestartWithoutServers(SIDECAR),
+    RestartWithoutServers(Part::Caller(Caller::EnvoyShop)),
+    RestoreSecondary,
 ];
 
 /// An operation, and the state after it.

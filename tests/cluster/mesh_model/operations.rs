@@ -14,6 +14,7 @@ use super::{
     listeners,
     model::{Access, Fault, Mode, Model, Resolver, Source},
     operator,
+    registration::Registration,
     topology::{Caller, Dc, Instance, Node, Part, Protocol, Service, Version},
 };
 
@@ -48,6 +49,11 @@ pub(super) enum Operation {
     Repair(Part),
     /// Kills a process, or all processes of a machine, and starts them again at once.
     Restart(Part),
+    /// Restarts a proxy while all servers of its datacenter are paused.
+    RestartWithoutServers(Part),
+    UpgradeAgent(Node),
+    /// Restores a snapshot without any entry, instance or proxy token in the secondary.
+    RestoreSecondary,
 }
 
 type Generator = fn(&mut StdRng, &Model) -> Option<Operation>;
@@ -92,6 +98,9 @@ const GENERATORS: &[(u32, Generator)] = &[
     (14, |rng, model| model.faults.keys().choose(rng).copied().map(Repair)),
     (3, |rng, model| process(rng, model).map(Restart)),
     (1, |rng, _| Some(Restart(machine(rng)))),
+    (2, |rng, model| process(rng, model).map(RestartWithoutServers)),
+    (3, |rng, _| Some(UpgradeAgent(one_of(rng, Node::all())))),
+    (1, |_, _| Some(RestoreSecondary)),
 ];
 
 const MODES: [Mode; 3] = [Mode::None, Mode::Local, Mode::Remote];
@@ -120,7 +129,16 @@ impl Operation {
         let mut model = before.clone();
         self.update(&mut model)?;
         model.replicate();
-        (model != *before || matches!(self, RotateRoot | Rebuild | Restart(_))).then_some(model)
+        let keeps_model = matches!(
+            self,
+            RotateRoot
+                | Rebuild
+                | RestoreSecondary
+                | Restart(_)
+                | RestartWithoutServers(_)
+                | UpgradeAgent(_)
+        );
+        (model != *before || keeps_model).then_some(model)
     }
 
     fn update(self, model: &mut Model) -> Option<()> {
@@ -159,7 +177,7 @@ impl Operation {
                 model.missed_rotations += 1
             }
             // The model has no notion of a change of health while proxies wait.
-            Rebuild if model.faults.is_empty() => {}
+            Rebuild | RestoreSecondary if model.faults.is_empty() => {}
             DelayWan(millis) => model.wan_round_trip_ms = millis,
             Break(it, fault) if can_break(model, it, fault) => _ = model.faults.insert(it, fault),
             // The token would not reach the secondary.
@@ -171,6 +189,15 @@ impl Operation {
             }
             Repair(it) => _ = model.faults.remove(&it),
             Restart(it) if it.node().is_some() && can_disturb(model, it) => {}
+            RestartWithoutServers(
+                it @ (Part::Sidecar(_)
+                | Part::MeshGateway(..)
+                | Part::TerminatingGateway(..)
+                | Part::Caller(_)),
+            ) if model.faults.is_empty()
+                && can_disturb(model, it)
+                && Registration::of(it).public_port().is_some() => {}
+            UpgradeAgent(it) if can_disturb(model, Part::Agent(it)) => {}
             _ => return None,
         }
         if model.faults.is_empty() {
@@ -200,6 +227,9 @@ impl Operation {
                 mesh.inject(before, part, Fault::Killed);
                 mesh.repair(before, part, Fault::Killed);
             }
+            RestartWithoutServers(part) => mesh.restart_without_servers(part),
+            UpgradeAgent(node) => mesh.upgrade_agent(node),
+            RestoreSecondary => mesh.run_snapshot_command(Node::Server(Dc::Dc2, 1), "restore"),
             _ => mesh.write_entries(after),
         }
     }
@@ -213,12 +243,26 @@ impl Operation {
                 Dc::ALL.map(|dc| (Part::TerminatingGateway(dc, 1), Fault::Killed)).into()
             }
             Restart(part) => vec![(part, Fault::Killed)],
+            RestartWithoutServers(part) => {
+                vec![(part, Fault::Killed), reconnect(part.node().unwrap().dc())]
+            }
+            UpgradeAgent(node) => vec![reconnect(node.dc())],
+            // The catalog is empty until the agents have synced.
+            RestoreSecondary => Node::all()
+                .filter(|it| it.dc() == Dc::Dc2)
+                .map(|it| (Part::Machine(it), Fault::Killed))
+                .collect(),
             Break(_, Fault::TokenDeleted) => Vec::new(),
             Break(part, fault) => vec![(part, fault)],
             Repair(part) => vec![(part, before.faults[&part])],
             _ => Vec::new(),
         }
     }
+}
+
+/// A disturbed server delays updates, but excuses no failure.
+fn reconnect(dc: Dc) -> (Part, Fault) {
+    (Part::Agent(Node::Server(dc, 1)), Fault::Killed)
 }
 
 /// Returns whether neither the instance nor its agent has a fault.

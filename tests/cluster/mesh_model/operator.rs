@@ -11,9 +11,9 @@ use serde_json::json;
 use super::{
     deployment::{Deployment, put},
     model::{Access, Model},
-    topology::Dc,
+    topology::{Dc, Node},
 };
-use crate::federation::{MANAGEMENT_TOKEN, entries, get, wait_for};
+use crate::federation::{entries, get, wait_for};
 
 /// Every flow makes calls within this time, so a proxy that follows the snapshot is caught.
 const OPERATOR_DELAY: Duration = Duration::from_secs(2);
@@ -26,10 +26,10 @@ pub(super) fn restore_and_rebuild(mesh: &mut Deployment, model: &Model) {
     }
     write_heartbeat(mesh, model, REBUILDING_NOTE);
     mesh.write_entries(&reversed);
-    run_snapshot_command(mesh, model, "save");
+    mesh.run_snapshot_command(Node::Server(Dc::Dc1, 1), "save");
     complete(mesh, model);
 
-    run_snapshot_command(mesh, model, "restore");
+    mesh.run_snapshot_command(Node::Server(Dc::Dc1, 1), "restore");
     // This changes nothing on the servers, but tells `mesh` what they have.
     mesh.write_entries(&reversed);
     pause(OPERATOR_DELAY);
@@ -53,14 +53,4 @@ fn write_heartbeat(mesh: &Deployment, model: &Model, note: &str) {
         "Check": {"CheckID": HEARTBEAT_CHECK, "Name": "Operator", "Status": "passing", "Notes": note},
     });
     put(mesh.server(model, Dc::Dc1), "/v1/catalog/register", &request);
-}
-
-fn run_snapshot_command(mesh: &Deployment, model: &Model, verb: &str) {
-    let server = mesh.server(model, Dc::Dc1);
-    let file = server.dir().join("reversed.snap");
-    let command = format!("consul snapshot {verb} -token {MANAGEMENT_TOKEN} {}", file.display());
-    wait_for(&command, || {
-        let output = server.sh(&command);
-        output.status.success().then_some(()).ok_or_else(|| format!("{output:?}"))
-    });
 }

@@ -41,6 +41,11 @@ impl Registration {
         Self { part, id, service, port, gateway }
     }
 
+    /// An ingress or API gateway listens only on the ports of its entry.
+    pub(super) fn public_port(&self) -> Option<u16> {
+        (!matches!(self.part, Part::Caller(it) if it.is_gateway())).then_some(self.port)
+    }
+
     /// Returns the ACL rules of the proxy. A service identity cannot have a qualified name.
     pub(super) fn acl_rules(&self) -> String {
         let other = match self.part {

@@ -12,7 +12,7 @@
 
 mod callers;
 mod external;
-mod faults;
+pub(crate) mod faults;
 mod instances;
 mod qualified;
 mod readiness;
@@ -47,7 +47,7 @@ const CHAIN_PODS: (&str, &str) =
 const SERVED_BYTES_METRIC: &str = r#"received_bytes_total{side="inbound""#;
 
 /// The interval in which in-flight calls may be lost, in Unix milliseconds.
-struct LossWindow {
+pub(crate) struct LossWindow {
     from: u64,
     to: u64,
 }

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::{
     adoption::{ENTRY_URL, call, doctor, load::Load, wait_for_text},
+    drills::faults::{SIDECARS, kill_containers},
     kubectl::{ADOPTED_NAMESPACE as NAMESPACE, Cluster, SYSTEM, eventually},
 };
 
@@ -64,7 +65,6 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     // The namespace stays qualified, but its label no longer says so.
     cluster.kubectl(&["label", "namespace", NAMESPACE, "lictor.dev/qualified-names=false"]);
     let (names, denied) = (owners(cluster), Load::start(cluster, BATCH, "http://api"));
-    let allowed = Load::start(cluster, "visitor", ENTRY_URL);
     write_remote_intention(cluster);
     let pods = saved_records(cluster, 2).pods;
     assert!(pods.values().any(|it| it.0.len() > 1), "the adoption has replaced pods: {pods:?}");
@@ -72,6 +72,8 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     let servers = ["-n", SYSTEM, "scale", "statefulset/lictor-server", "--replicas"];
     cluster.kubectl(&[&servers[..], &["0"]].concat());
     cluster.kubectl(&["-n", SYSTEM, "delete", "pvc", "data-lictor-server-0", "--timeout=60s"]);
+    restart_sidecars_of_api(cluster);
+    let allowed = Load::start(cluster, "visitor", ENTRY_URL);
     cluster.kubectl(&[&servers[..], &["1"]].concat());
     cluster.kubectl(&["-n", SYSTEM, "rollout", "status", servers[3], "--timeout=90s"]);
     wait_for_text("all proxies wait for Kubernetes cluster", || Ok(doctor(cluster)));
@@ -92,6 +94,26 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     denied.finish(false);
     set_intention(cluster, "allow");
     allowed.finish(true);
+}
+
+/// No server runs, so the sidecars need their saved state.
+fn restart_sidecars_of_api(cluster: &Cluster) {
+    let pods = cluster.kubectl(&[
+        "-n",
+        NAMESPACE,
+        "get",
+        "pods",
+        "-o",
+        "jsonpath={.items[*].metadata.name}",
+    ]);
+    for pod in pods.split(' ').filter(|it| it.starts_with("api-")) {
+        if kill_containers(cluster, NAMESPACE, pod, SIDECARS).is_some() {
+            wait_for_text("starting from the saved state", || {
+                cluster.try_kubectl(&["-n", NAMESPACE, "logs", pod, "-c", "lictor-sidecar"])
+            });
+        }
+    }
+    eventually("calls succeed without servers", 30, || call(cluster, "visitor", ENTRY_URL));
 }
 
 /// Plays the operator of a secondary datacenter.

@@ -1,21 +1,37 @@
-//! Forwards an xDS stream from a client agent to a server, without decoding its resources.
+//! Forwards an xDS stream from a client agent to a server, and records its resources.
 
-use futures_util::{StreamExt as _, future::ready, stream};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{
+    FutureExt as _, StreamExt as _,
+    future::ready,
+    stream::{self, BoxStream},
+};
 use http::{
     HeaderValue, Method, Uri,
     header::{CONTENT_TYPE, TE},
 };
-use http_body_util::{BodyStream, StreamBody};
-use lictor_api::mesh::v1::watch_request::Subject;
+use http_body_util::StreamBody;
+use lictor_api::mesh::{
+    saved::SERVER_WAIT,
+    v1::{WatchRequest, watch_request::Subject},
+};
+use prost::Message as _;
+use tokio::{sync::oneshot, time::timeout};
 use tonic::{
-    Request, Status,
+    Request, Status, Streaming,
     body::Body,
     codegen::Service as _,
-    metadata::{GRPC_CONTENT_TYPE, MetadataValue},
+    metadata::{GRPC_CONTENT_TYPE, MetadataMap, MetadataValue},
 };
 
-use super::{DELTA_PATH, NODE_KEY, Opening};
-use crate::{framing::message_frame, relay::Relay, subject};
+use super::{DELTA_PATH, NODE_KEY, Opening, invalid_request, replay};
+use crate::{
+    framing::{message_frame, response_messages, stream_response},
+    recordings::{Recorded, Recorder},
+    relay::Relay,
+};
 
 pub(super) async fn forward(
     relay: &Relay,
@@ -23,12 +39,76 @@ pub(super) async fn forward(
     body: Body,
 ) -> Result<http::Response<Body>, Status> {
     let Opening { node, first, rest } = Opening::read(body).await?;
-    subject::local_proxy(&relay.agent, Some(&Subject::ProxyId(node.id)))?;
-    let (mut metadata, ..) = relay.prepare_forwarded_request(head).into_parts();
+    let (credentials, ..) = relay.prepare_forwarded_request(head).into_parts();
+    let watch = WatchRequest { subject: Some(Subject::ProxyId(node.id)), ..<_>::default() };
+    let owner = relay.owner(&credentials, &watch)?;
+    let recorder = relay.may_record(&credentials).then(|| {
+        let envoy = relay
+            .recordings
+            .find(&owner, |it| Box::new(it.envoy.for_next_stream()))
+            .unwrap_or_default();
+        Arc::new(relay.recordings.start(owner.clone(), Recorded { envoy, ..Recorded::default() }))
+    });
+    // The other requests stay here until a server accepts the stream, because a replay needs them.
+    let (accepted, later) = oneshot::channel();
+    let later = later.map(stream::iter).flatten_stream().flatten();
+    let (requests, weak) = (
+        stream::once(ready(Ok(first.clone()))).chain(later),
+        recorder.as_ref().map(Arc::downgrade),
+    );
+    let requests = requests
+        .map(move |it| record_request(weak.as_ref().and_then(|it| it.upgrade()).as_deref(), it?));
+    let forget = |status: &Status| relay.forget_if_rejected(&owner, status);
+    let mut opening = Box::pin(
+        open(relay, credentials.clone(), requests.boxed()).map(|it| it.inspect_err(forget)),
+    );
+    let early = timeout(SERVER_WAIT, &mut opening).await;
+    if !matches!(early, Ok(Ok(_)))
+        && recorder.is_some()
+        && let Some(session) = replay::start(relay, &owner, &first)
+    {
+        return Ok(stream_response(replay::serve(session, rest)));
+    }
+    let responses = match early {
+        Ok(result) => result?,
+        Err(_) => opening.await?,
+    };
+    drop(accepted.send(rest));
+    tokio::join!(
+        relay.accept_stream(&owner),
+        Box::pin(replay::keep_proxy_defaults(relay, credentials))
+    );
+    let (shutdown, relay, owner) =
+        (relay.shutdown.clone().cancelled_owned(), relay.clone(), owner.clone());
+    let responses = responses.map(move |response| {
+        let response = response.inspect_err(|status| relay.forget_if_rejected(&owner, status))?;
+        if let Some(recorder) = &recorder {
+            recorder
+                .recorded()
+                .envoy
+                .record_response(&response)
+                .map_err(|it| Status::internal(it.to_string()))?;
+            recorder.publish();
+        }
+        Ok(response.into())
+    });
+    Ok(stream_response(responses.take_until(shutdown).boxed()))
+}
+
+fn record_request(recorder: Option<&Recorder>, bytes: Bytes) -> Result<Bytes, Status> {
+    let Some(recorder) = recorder else { return Ok(bytes) };
+    let request = lictor_xds::Request::decode(&*bytes).map_err(invalid_request)?;
+    Ok([&*bytes, &recorder.recorded().envoy.record_request(request)].concat().into())
+}
+
+async fn open(
+    relay: &Relay,
+    mut metadata: MetadataMap,
+    requests: BoxStream<'static, Result<Bytes, Status>>,
+) -> Result<Streaming<Bytes>, Status> {
     let node_name = MetadataValue::from_bytes(relay.agent.config.load().node_name.as_bytes());
     metadata.insert_bin(NODE_KEY, node_name);
-    let messages = stream::once(ready(Ok(first))).chain(rest);
-    let frames = messages.map(|message| message_frame(&message?));
+    let frames = requests.map(|message| message_frame(&message?));
     let mut request = http::Request::new(Body::new(StreamBody::new(frames)));
     *request.method_mut() = Method::POST;
     *request.uri_mut() = Uri::from_static(DELTA_PATH);
@@ -38,10 +118,8 @@ pub(super) async fn forward(
     let response = relay.connect().await?.call(request).await;
     let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
     // An error is a response without a body.
-    if let Some(status) = Status::from_header_map(response.headers()) {
-        return Err(status);
+    match Status::from_header_map(response.headers()) {
+        Some(status) => Err(status),
+        None => Ok(response_messages(response.map(Body::new))),
     }
-    let shutdown = relay.shutdown.clone().cancelled_owned();
-    let until_shutdown = |body| BodyStream::new(body).take_until(shutdown);
-    Ok(response.map(|body| Body::new(StreamBody::new(until_shutdown(body)))))
 }

@@ -155,6 +155,15 @@ pub(super) async fn parse(_cx: Context, request: Request) -> Result<Response, Ht
     Response::json(&entry.await?)
 }
 
+/// `GET /v1/internal/saved-proxy-defaults`. Every token may read that entry.
+pub(super) async fn saved_proxy_defaults(cx: Context, _: Request) -> Result<Response, HttpError> {
+    let missing =
+        || HttpError::NoEntry { kind: PROXY_DEFAULTS.to_owned(), name: "global".to_owned() };
+    Ok(Response::encoded_json(
+        cx.agent.saved_proxy_defaults.load_full().ok_or_else(missing)?.to_vec(),
+    ))
+}
+
 /// `GET /v1/internal/unapplied-config`: lists the config entry kinds and stored entries with
 /// settings that have no effect or are invalid.
 pub(super) async fn list_unapplied(cx: Context, request: Request) -> Result<Response, HttpError> {

@@ -283,7 +283,7 @@ pub(super) fn certificate_expiry(certificate: &CertificateDer<'_>) -> Result<Sys
     Ok(certificate_validity(certificate)?.1)
 }
 
-pub(super) fn pem_expiry(pem: &str) -> Result<SystemTime, CaError> {
+pub fn pem_expiry(pem: &str) -> Result<SystemTime, CaError> {
     Ok(pem_validity(pem)?.1)
 }
 

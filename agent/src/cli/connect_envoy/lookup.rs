@@ -6,6 +6,7 @@ use anyhow::{Context, bail, ensure};
 use http::StatusCode;
 use lictor_api::{
     client::{Client, ClientError, Config, escape},
+    mesh::saved::{PROXY_DEFAULTS_PATH, SERVER_WAIT},
     types::{agent::AgentService, catalog::ServiceKind},
 };
 use serde::Deserialize;
@@ -47,9 +48,34 @@ pub(super) async fn sidecar(client: &Client, id: &str) -> anyhow::Result<AgentSe
     }
 }
 
+pub(super) struct Defaults {
+    pub(super) config: Map<String, Value>,
+    /// True if the servers have not responded, and the agent has kept the entry.
+    pub(super) is_saved: bool,
+}
+
+pub(super) async fn defaults(client: &Client) -> anyhow::Result<Defaults> {
+    let mut current = Box::pin(current_defaults(client));
+    let early = tokio::time::timeout(SERVER_WAIT, &mut current).await;
+    if !matches!(early, Ok(Ok(_)))
+        && let Ok(entry) =
+            client.get(PROXY_DEFAULTS_PATH, &[]).await.and_then(|it| it.success()?.document())
+    {
+        return Ok(Defaults {
+            config: entry["Config"].as_object().cloned().unwrap_or_default(),
+            is_saved: true,
+        });
+    }
+    let config = match early {
+        Ok(result) => result?,
+        Err(_) => current.await?,
+    };
+    Ok(Defaults { config, is_saved: false })
+}
+
 /// Returns the `Config` of the `proxy-defaults` entry, which the agent does not merge into a local
 /// registration. Every token may read the entry, and a stale read needs no leader.
-pub(super) async fn default_config(client: &Client) -> anyhow::Result<Map<String, Value>> {
+async fn current_defaults(client: &Client) -> anyhow::Result<Map<String, Value>> {
     let client = client.clone().with_timeout(SERVER_TIMEOUT);
     let response = client.get("/v1/config/proxy-defaults/global", &[("stale", "")]).await?;
     if response.status == StatusCode::NOT_FOUND {

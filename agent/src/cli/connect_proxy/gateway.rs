@@ -125,7 +125,7 @@ impl GatewayFlags {
         client: &Client,
     ) -> anyhow::Result<Gateway> {
         if selection.register {
-            return self.register(kind, selection, client).await;
+            return self.register(kind, selection, Some(client)).await;
         }
         if let Some(flag) = self.registration_flag() {
             bail!("{flag} requires -register");
@@ -142,11 +142,12 @@ impl GatewayFlags {
         })
     }
 
-    async fn register(
+    /// Without a client, [`Registration::maintain`] registers the gateway later.
+    pub(super) async fn register(
         &self,
         kind: GatewayKind,
         selection: Selection<'_>,
-        client: &Client,
+        client: Option<&Client>,
     ) -> anyhow::Result<Gateway> {
         let service = selection.service.unwrap_or(kind.name());
         let id = selection.proxy_id.unwrap_or(service);
@@ -155,12 +156,14 @@ impl GatewayFlags {
         for warning in &definition.warnings {
             output::print_error_line(format!("Warning: {warning}"));
         }
-        let services = list_services(client).await?;
-        instances::check_conflicts(&services, kind, id, definition.check_target).await?;
-        let registration = Registration::of_gateway(id, definition.service);
-        // The proxy exits if the agent does not know its ID, so this cannot wait for `maintain`.
-        let registered = registration.register(client).await;
-        registered.with_context(|| format!("Error registering service {service:?}"))?;
+        let registration = Registration::of_gateway(id, definition.service, client.is_some());
+        if let Some(client) = client {
+            let services = list_services(client).await?;
+            instances::check_conflicts(&services, kind, id, definition.check_target).await?;
+            // The proxy exits if the agent does not know its ID, so this cannot wait for `maintain`.
+            let registered = registration.register(client).await;
+            registered.with_context(|| format!("Error registering service {service:?}"))?;
+        }
         Ok(Gateway {
             id: id.to_owned(),
             service: service.to_owned(),

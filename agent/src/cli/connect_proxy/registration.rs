@@ -18,8 +18,9 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Registration {
     id: String,
     definition: Value,
-    /// A gateway has a TCP check instead of a TTL check, and is registered before its proxy starts.
+    /// A gateway has a TCP check instead of a TTL check.
     pub(super) is_gateway: bool,
+    is_registered: bool,
 }
 
 impl Registration {
@@ -43,11 +44,11 @@ impl Registration {
                 "Status": "passing",
             },
         });
-        Self { id, definition, is_gateway: false }
+        Self { id, definition, is_gateway: false, is_registered: false }
     }
 
-    pub(super) fn of_gateway(id: &str, definition: Value) -> Self {
-        Self { id: id.to_owned(), definition, is_gateway: true }
+    pub(super) fn of_gateway(id: &str, definition: Value, is_registered: bool) -> Self {
+        Self { id: id.to_owned(), definition, is_gateway: true, is_registered }
     }
 
     pub(super) async fn register(&self, client: &Client) -> Result<(), ClientError> {
@@ -66,7 +67,7 @@ impl Registration {
 
     /// Registers the proxy and sends heartbeats. Registers it again whenever a heartbeat fails.
     pub(super) async fn maintain(&self, client: &Client) -> Infallible {
-        let (id, mut is_registered) = (&self.id, self.is_gateway);
+        let (id, mut is_registered) = (&self.id, self.is_registered);
         loop {
             // The heartbeat's error is dropped, because the registration below logs any lasting
             // failure.

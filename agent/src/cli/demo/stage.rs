@@ -214,6 +214,8 @@ impl DemoMesh {
         let uri = format!("http://{}", self.http.context("the agent is not running")?).parse()?;
         let (sidecar, handle) = Sidecar::new(Config {
             source: SidecarSource::Servers(Servers {
+                state_file: None,
+                registers_later: false,
                 addresses: vec![uri],
                 tls: None,
                 credential: Credential::Anonymous,

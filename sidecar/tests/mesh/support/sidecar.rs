@@ -32,6 +32,8 @@ impl Drop for Running {
 pub(crate) fn config(server: SocketAddr, service: &str) -> Config {
     Config {
         source: Source::Servers(Servers {
+            state_file: None,
+            registers_later: false,
             addresses: vec![format!("http://{server}").parse().unwrap()],
             tls: None,
             credential: Credential::Anonymous,

@@ -4,7 +4,7 @@
 use lictor_api::types::acl::{Link, Policy, Role, Token};
 use lictor_cluster::acl;
 use lictor_core::{
-    fsm::{self, AclCommand},
+    fsm::{self, AclCommand, Command},
     state::{State, acl::StoredToken, watch::ChangedTopics},
 };
 

@@ -12,7 +12,7 @@ pub(crate) enum GatewayKind {
 
 impl GatewayKind {
     /// Returns the `Kind` of the registration, which is also the default service name.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Api => "api-gateway",
             Self::Ingress => "ingress-gateway",

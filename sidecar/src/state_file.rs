@@ -1,0 +1,141 @@
+//! The file in which a proxy saves its configuration and its keys: a SHA-256 checksum, followed by
+//! a [`SavedState`]. All functions block.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+};
+
+use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use lictor_api::{mesh::v1::SavedState, names::prefix};
+use lictor_runtime::files;
+use prost::Message as _;
+
+/// Twice the limit of a configuration.
+const MAX_FILE_BYTES: u64 = 128 << 20;
+
+#[derive(Debug, Clone)]
+pub struct StateFile(PathBuf);
+
+impl StateFile {
+    /// Creates the directory if necessary. `proxy` distinguishes the proxies that share it.
+    pub fn new(directory: &Path, proxy: &str) -> io::Result<Self> {
+        files::create_private_directory(directory)?;
+        rustix::fs::access(directory, rustix::fs::Access::WRITE_OK)?;
+        Ok(Self(directory.join(file_name(proxy))))
+    }
+
+    /// Uses `given`, or else the first directory of systemd's `StateDirectory=`. Only an unusable
+    /// `given` is an error, because the variable may be meant for another program.
+    pub fn select(given: Option<&Path>, proxy: &str) -> io::Result<Option<Self>> {
+        if let Some(directory) = given {
+            return (!directory.as_os_str().is_empty())
+                .then(|| Self::new(directory, proxy))
+                .transpose();
+        }
+        let listed = std::env::var_os("STATE_DIRECTORY").unwrap_or_default();
+        let first = std::env::split_paths(&listed).find(|it| it.is_absolute());
+        Ok(first.and_then(|directory| Self::new(&directory, proxy).ok()))
+    }
+
+    /// Returns the file of another proxy in the same directory.
+    #[must_use]
+    pub fn sibling(&self, proxy: &str) -> Self {
+        Self(self.0.with_file_name(file_name(proxy)))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub fn read(&self) -> io::Result<Option<SavedState>> {
+        let found = match fs::symlink_metadata(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            found => found?,
+        };
+        // Whoever writes the file decides who may call the service.
+        if found.uid() != nix::unistd::geteuid().as_raw() {
+            return Err(io::Error::other("it belongs to another user"));
+        }
+        let is_plausible = found.is_file() && found.len() <= MAX_FILE_BYTES;
+        let bytes = if is_plausible { fs::read(&self.0)? } else { Vec::new() };
+        let parts = bytes.split_at_checked(SHA256_OUTPUT_LEN);
+        let verified = parts.filter(|(sum, body)| digest(&SHA256, body).as_ref() == *sum);
+        let state = verified.and_then(|(_, body)| SavedState::decode(body).ok());
+        state.map(Some).ok_or_else(|| io::Error::other("it is damaged"))
+    }
+
+    /// Returns the size. A failed write deletes the file, which is outdated then.
+    pub(crate) fn write(&self, state: &SavedState) -> io::Result<usize> {
+        let body = state.encode_to_vec();
+        let bytes = [digest(&SHA256, &body).as_ref(), &body].concat();
+        if let Err(error) = files::write_atomically(&self.0, &bytes) {
+            self.remove()?;
+            return Err(error);
+        }
+        Ok(bytes.len())
+    }
+
+    pub(crate) fn remove(&self) -> io::Result<()> {
+        match fs::remove_file(&self.0) {
+            Ok(()) => File::open(self.0.with_file_name("."))?.sync_all(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            // The directory may have become read-only.
+            Err(_) => OpenOptions::new().write(true).truncate(true).open(&self.0)?.sync_all(),
+        }
+    }
+
+    /// Takes the right to write. Returns `None` while another process has it.
+    pub(crate) fn try_lock(&self) -> io::Result<Option<File>> {
+        let lock = files::create_private_file(&self.0.with_extension("lock"))?;
+        match lock.try_lock() {
+            Ok(()) => Ok(Some(lock)),
+            Err(fs::TryLockError::WouldBlock) => Ok(None),
+            Err(fs::TryLockError::Error(error)) => Err(error),
+        }
+    }
+}
+
+/// An ID can have any length and any character.
+fn file_name(proxy: &str) -> String {
+    let readable = prefix(proxy, 100).replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+    format!("{readable}-{:016x}.state", lictor_rules::stable_hash(proxy.as_bytes(), 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_is_private_and_detects_any_damage() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = StateFile::new(directory.path(), &"../web".repeat(99)).unwrap();
+        let state = SavedState { proxy_id: "web".to_owned(), ..<_>::default() };
+        file.write(&state).unwrap();
+        assert_eq!(file.read().unwrap(), Some(state));
+        assert_eq!(
+            (file.0.parent(), file.0.metadata().unwrap().mode() & 0o777),
+            (Some(directory.path()), 0o600)
+        );
+        let bytes = fs::read(&file.0).unwrap();
+        for at in 0..bytes.len() {
+            for damaged in [&bytes[..at], &[&bytes[..at], &[!bytes[at]], &bytes[at + 1..]].concat()]
+            {
+                fs::write(&file.0, damaged).unwrap();
+                assert!(file.read().is_err(), "{at}");
+            }
+        }
+    }
+
+    #[test]
+    fn failed_write_leaves_no_outdated_state() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = StateFile::new(directory.path(), "web").unwrap();
+        file.write(&SavedState::default()).unwrap();
+        fs::create_dir(file.0.with_extension("state.new")).unwrap();
+        file.write(&SavedState::default()).unwrap_err();
+        assert_eq!(file.read().unwrap(), None);
+    }
+}
