@@ -2,8 +2,8 @@
 //! a [`SavedState`]. All functions block.
 
 use std::{
-    fs::{self, File, OpenOptions},
-    io,
+    fs::{self, File},
+    io::{self, Read as _},
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
@@ -15,6 +15,8 @@ use prost::Message as _;
 
 /// Twice the limit of a configuration.
 const MAX_FILE_BYTES: u64 = 128 << 20;
+/// A file that cannot be deleted gets a marker in each of these, which may be on other disks.
+const MARKER_DIRECTORIES: [&str; 2] = ["/var/tmp", "/dev/shm"];
 
 #[derive(Debug, Clone)]
 pub struct StateFile(PathBuf);
@@ -37,7 +39,12 @@ impl StateFile {
         }
         let listed = std::env::var_os("STATE_DIRECTORY").unwrap_or_default();
         let first = std::env::split_paths(&listed).find(|it| it.is_absolute());
-        Ok(first.and_then(|directory| Self::new(&directory, proxy).ok()))
+        Ok(first.and_then(|directory| {
+            // A file in a read-only directory must still be marked when it becomes outdated.
+            let existing =
+                || Some(Self(directory.join(file_name(proxy)))).filter(|it| it.0.exists());
+            Self::new(&directory, proxy).ok().or_else(existing)
+        }))
     }
 
     /// Returns the file of another proxy in the same directory.
@@ -63,6 +70,9 @@ impl StateFile {
         let bytes = if is_plausible { fs::read(&self.0)? } else { Vec::new() };
         let parts = bytes.split_at_checked(SHA256_OUTPUT_LEN);
         let verified = parts.filter(|(sum, body)| digest(&SHA256, body).as_ref() == *sum);
+        if verified.is_some() && self.markers()?.iter().any(|it| it.exists()) {
+            return Err(io::Error::other("it is outdated, and could not be deleted"));
+        }
         let state = verified.and_then(|(_, body)| SavedState::decode(body).ok());
         state.map(Some).ok_or_else(|| io::Error::other("it is damaged"))
     }
@@ -82,9 +92,27 @@ impl StateFile {
         match fs::remove_file(&self.0) {
             Ok(()) => File::open(self.0.with_file_name("."))?.sync_all(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            // The directory may have become read-only.
-            Err(_) => OpenOptions::new().write(true).truncate(true).open(&self.0)?.sync_all(),
+            Err(_) if !self.0.exists() => Ok(()),
+            Err(error) => {
+                let mark =
+                    |path: PathBuf| path.exists() || files::write_atomically(&path, &[]).is_ok();
+                let [is_marked_on_disk, _] = self.markers()?.map(mark);
+                Err(match is_marked_on_disk {
+                    true => error,
+                    false => io::Error::other(format!(
+                        "{error}; the file is outdated, so delete it before the next start"
+                    )),
+                })
+            }
         }
+    }
+
+    /// The names derive from the checksum, so only a reader of the file can know them.
+    fn markers(&self) -> io::Result<[PathBuf; 2]> {
+        let mut checksum = [0; 16];
+        File::open(&self.0)?.read_exact(&mut checksum)?;
+        let name = format!("lictor-outdated-{:032x}", u128::from_be_bytes(checksum));
+        Ok(MARKER_DIRECTORIES.map(|directory| Path::new(directory).join(&name)))
     }
 
     /// Takes the right to write. Returns `None` while another process has it.
@@ -127,6 +155,18 @@ mod tests {
                 assert!(file.read().is_err(), "{at}");
             }
         }
+    }
+
+    #[test]
+    fn marked_file_is_ignored() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = StateFile::new(directory.path(), "web").unwrap();
+        file.write(&SavedState { proxy_id: format!("{directory:?}"), ..<_>::default() }).unwrap();
+        let [_, marker] = file.markers().unwrap();
+        fs::write(&marker, "").unwrap();
+        let read = file.read();
+        fs::remove_file(marker).unwrap();
+        assert!(read.unwrap_err().to_string().contains("outdated"));
     }
 
     #[test]

@@ -175,7 +175,7 @@ fn state_directory_survives_a_reboot_until_the_token_is_rejected() {
     mesh.client.machine.put("/v1/agent/service/deregister/edge", "");
     mesh.client.machine.kill();
     mesh.for_each_proxy(Mesh::restart_proxy);
-    mesh.client.machine.restart();
+    mesh.client.machine.relaunch();
     mesh.assert_only_guest_is_denied();
 
     let token = std::mem::replace(&mut mesh.token, "other".to_owned());
@@ -189,6 +189,14 @@ fn state_directory_survives_a_reboot_until_the_token_is_rejected() {
 
     mesh.assert_updates_resume();
     mesh.wait_for_call(WEB, "hello");
+    // A directory takes the name of the temporary file.
+    mesh.client.machine.stdout("mkdir $(ls state/*api*.lock | sed s/lock$/state.new/)");
+    write_intention(&mesh.server, "guest", "api", "deny");
+    mesh.client.wait_for_output(
+        "consul doctor | grep -m1 -o 'cannot save its state'",
+        "cannot save its state",
+    );
+    mesh.client.assert_output("find state -name '*api*.state'", "", 1);
     let accessor = format!(
         "consul acl token read -self -token {} | awk '/^AccessorID/ {{print $2}}'",
         mesh.token

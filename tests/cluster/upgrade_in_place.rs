@@ -112,6 +112,7 @@ fn upgrade_under_load_keeps_calls_checks_and_locks() {
         eventually("the old proxy to exit", || has_exited(&proxy.id().to_string()).then_some(()));
     }
 
+    assert!(!client.machine.log().contains("did not end in time"));
     sidecar.assert_no_failures("the upgrade");
     gateway.assert_no_failures("the upgrade");
     assert_eq!(client.process("writer").log(), "");
@@ -145,6 +146,7 @@ fn broken_binary_or_configuration_leaves_old_agent_serving() {
     for (case, message) in [
         ("*-check-upgrade) exit 0", "did not pass its check"),
         ("*-check-upgrade) kill -KILL $$", "did not pass its check"),
+        ("*-check-upgrade) ln -sf /bin/true bin/consul", "has changed since its check"),
         // The script passes the check, but is gone before the exec.
         ("*-check-upgrade) rm bin/consul", "returning to the old binary"),
     ] {

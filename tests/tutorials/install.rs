@@ -276,6 +276,7 @@ fn notifies_systemd_of_start_ready_and_stop() {
     // On a busy host, the agent extends the timeout more than once.
     let next = std::iter::repeat_with(receive).find(|message| *message != first);
     assert_eq!(next.as_deref(), Some("READY=1\n"));
+    assert!(receive().starts_with("STATUS=Started"));
     agent.signal(Signal::SIGTERM);
     assert_eq!(receive(), "STOPPING=1\n");
 }

@@ -219,12 +219,12 @@ impl AgentCommand {
         tracing::info!(target: "agent", "upgrading to the installed binary");
         let has_data_dir = running.agent().config.load().data_dir.is_some();
         anyhow::ensure!(has_data_dir, "the agent has no data directory and would lose its state");
-        upgrade::check_installed_binary().await?;
+        let checked = upgrade::check_installed_binary().await?;
         // The configuration may have keys that only the new binary accepts.
         if let Ok(config) = self.load().await {
             running.check_addresses(&config.listen)?;
         }
-        Upgrade::new(running.handover()?)
+        Upgrade::new(running.handover()?, checked)
     }
 
     /// Reloads the configuration, and returns the changed keys that need a restart.

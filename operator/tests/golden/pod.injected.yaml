@@ -13,7 +13,7 @@ metadata:
     consul.hashicorp.com/service-tags: hashicorpjapanapp,kubernetes
     consul.hashicorp.com/connect-service-upstreams: corp-app:5001,hashi-app:5000
     lictor.dev/sidecar-proxy-memory-limit: 128Mi
-    lictor.dev/sidecar-digest: 57e30db9148b56b5
+    lictor.dev/sidecar-digest: ae5a3974c2b53fca
     lictor.dev/connect-inject-status: injected
     consul.hashicorp.com/connect-inject-status: injected
 spec:
@@ -56,6 +56,8 @@ spec:
     - name: lictor-sidecar
       mountPath: /var/run/lictor
       readOnly: true
+    - name: lictor-sidecar-state
+      mountPath: /var/run/lictor-state
     resources:
       requests:
         cpu: 10m
@@ -141,3 +143,6 @@ spec:
           - path: labels
             fieldRef:
               fieldPath: metadata.labels
+  - name: lictor-sidecar-state
+    emptyDir:
+      medium: Memory

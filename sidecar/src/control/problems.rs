@@ -21,6 +21,7 @@ pub(crate) fn current(state: &State) -> Vec<ReportedProblem> {
     problems.extend_from_slice(&state.origin_problems.borrow());
     problems.extend(state.key_health.check(unix_seconds_now().cast_signed()));
     problems.extend(state.traffic.waiting_calls());
+    problems.extend(state.save_error.borrow().iter().map(|it| problem(Code::StateNotSaved, it)));
     let errors =
         [state.snapshot.borrow().rejection.clone(), state.upstreams_error.borrow().clone()];
     problems.extend(errors.iter().flatten().map(|error| problem(Code::ConfigNotApplied, error)));

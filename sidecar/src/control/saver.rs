@@ -169,6 +169,9 @@ impl<'a> Saver<'a> {
             if let (Err(error), false) = (&result, is_failing) {
                 tracing::warn!(%error, path = ?file.path(), "failed to save the state, so a restart may need the servers");
             }
+            self.state.save_error.send_replace(
+                result.as_ref().err().map(|error| format!("{}: {error}", file.path().display())),
+            );
             (lock, is_failing) = (held, result.is_err());
             self.written.send_replace(restrictions);
             if !is_deferred {
@@ -257,7 +260,7 @@ fn store(
     state: Option<&v1::SavedState>,
 ) -> io::Result<usize> {
     if lock.is_none() {
-        *lock = file.try_lock().inspect_err(|_| drop(file.remove()))?;
+        *lock = file.try_lock().or_else(|error| file.remove().and(Err(error)))?;
     }
     match (lock, state) {
         (None, _) => Ok(0),

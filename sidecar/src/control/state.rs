@@ -68,6 +68,8 @@ pub(crate) struct State {
     pub(crate) delivery: watch::Sender<Delivery>,
     /// The reason why the latest upstream annotation was rejected, if it was.
     pub(crate) upstreams_error: watch::Sender<Option<String>>,
+    /// The error of the last write of the saved state, if it failed.
+    pub(crate) save_error: watch::Sender<Option<String>>,
     /// The error of the last request to the servers, if it failed.
     pub(crate) server_failure: watch::Sender<Option<String>>,
     /// Whether the sidecar has ever been ready.
@@ -139,6 +141,7 @@ impl State {
             peer_names: PeerNames::default(),
             delivery: watch::Sender::default(),
             upstreams_error: watch::Sender::default(),
+            save_error: watch::Sender::default(),
             server_failure: watch::Sender::default(),
             was_ready: AtomicBool::default(),
             is_shutting_down: AtomicBool::default(),

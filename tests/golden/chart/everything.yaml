@@ -1442,6 +1442,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: lictor-sidecar, mountPath: /var/run/lictor, readOnly: true}
+            - {name: lictor-sidecar-state, mountPath: /var/run/lictor-state}
       volumes:
         # Kubelet starts the container once the servers have written the root certificates.
         - name: lictor-sidecar
@@ -1454,6 +1455,7 @@ spec:
                   items:
                     - {path: annotations, fieldRef: {fieldPath: metadata.annotations}}
                     - {path: labels, fieldRef: {fieldPath: metadata.labels}}
+        - {name: lictor-sidecar-state, emptyDir: {medium: Memory}}
 ---
 # Source: lictor/templates/gateways.yaml
 apiVersion: apps/v1
@@ -1570,6 +1572,7 @@ spec:
             - {name: lictor-sidecar, mountPath: /var/run/lictor, readOnly: true}
             - {name: userconfig-0, mountPath: "/consul/userconfig/ledger.ca", readOnly: true}
             - {name: userconfig-1, mountPath: "/consul/userconfig/roots", readOnly: true}
+            - {name: lictor-sidecar-state, mountPath: /var/run/lictor-state}
       volumes:
         # Kubelet starts the container once the servers have written the root certificates.
         - name: lictor-sidecar
@@ -1586,6 +1589,7 @@ spec:
           secret: {secretName: "ledger.ca", items: [{"key":"ca.crt","path":"ca.pem"}]}
         - name: userconfig-1
           configMap: {name: "roots"}
+        - {name: lictor-sidecar-state, emptyDir: {medium: Memory}}
 ---
 # Source: lictor/templates/gateways.yaml
 apiVersion: apps/v1
@@ -1705,6 +1709,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: lictor-sidecar, mountPath: /var/run/lictor, readOnly: true}
+            - {name: lictor-sidecar-state, mountPath: /var/run/lictor-state}
       volumes:
         # Kubelet starts the container once the servers have written the root certificates.
         - name: lictor-sidecar
@@ -1717,6 +1722,7 @@ spec:
                   items:
                     - {path: annotations, fieldRef: {fieldPath: metadata.annotations}}
                     - {path: labels, fieldRef: {fieldPath: metadata.labels}}
+        - {name: lictor-sidecar-state, emptyDir: {medium: Memory}}
 ---
 # Source: lictor/templates/operator.yaml
 apiVersion: apps/v1

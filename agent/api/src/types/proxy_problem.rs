@@ -68,6 +68,7 @@ pub enum ProxyProblemCode {
     /// The renewal of the certificate or of its chain is overdue.
     CertificateExpiring,
     IdentityExpiring,
+    StateNotSaved,
     /// A problem that a newer version reports.
     #[default]
     #[serde(other)]
@@ -125,6 +126,11 @@ impl ProxyProblem {
                 (Warning, "needs a new certificate", "renew the certificate and its chain")
             }
             Code::IdentityExpiring => (Warning, "has not renewed its mesh certificate", CHECK_CA),
+            Code::StateNotSaved => (
+                Warning,
+                "cannot save its state for a restart",
+                "make its state directory writable, or free disk space",
+            ),
             Code::Unknown => (Unknown, "has a problem", "read its log, and upgrade the servers"),
         };
         Self { code, verdict, effect: effect.to_owned(), fix: fix.to_owned(), ..Self::default() }
@@ -145,6 +151,7 @@ impl From<Code> for ProxyProblemCode {
             Code::CertificateNotReplaced => Self::CertificateNotReplaced,
             Code::CertificateExpiring => Self::CertificateExpiring,
             Code::IdentityExpiring => Self::IdentityExpiring,
+            Code::StateNotSaved => Self::StateNotSaved,
             Code::Unspecified => Self::Unknown,
         }
     }

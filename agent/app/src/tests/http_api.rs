@@ -65,8 +65,8 @@ fn api(running: &Running) -> Api {
 }
 
 /// The tasks that always wait for the store: session expiry, the maintenance of a Vault CA, and the
-/// reconciliation of members after a restore. The subscriptions to other datacenters count twice.
-const BACKGROUND_WAITERS: usize = 5;
+/// syncs of members and services after a restore. The subscriptions to other datacenters count twice.
+const BACKGROUND_WAITERS: usize = 6;
 
 /// An in-memory agent that serves HTTP on an ephemeral port.
 struct TestAgent {

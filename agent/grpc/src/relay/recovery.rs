@@ -107,6 +107,8 @@ impl Relay {
     ) -> Response<ResponseStream<WatchResponse>> {
         let (cluster_id, updates) =
             (response.metadata().get(CLUSTER_ID).cloned(), response.into_inner());
+        // An open stream would delay the shutdown, and with it an upgrade.
+        let updates = updates.take_until(self.shutdown.clone().cancelled_owned());
         let mut metadata = MetadataMap::new();
         if let Some(id) = &cluster_id {
             metadata.insert(CLUSTER_ID, id.clone());

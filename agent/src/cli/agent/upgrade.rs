@@ -15,7 +15,7 @@ use std::{
     mem::MaybeUninit,
     os::{
         fd::{AsFd, AsRawFd, OwnedFd},
-        unix::{net::UnixStream, process::CommandExt},
+        unix::{fs::MetadataExt, net::UnixStream, process::CommandExt},
     },
     path::Path,
     process::{Command, Stdio},
@@ -59,10 +59,26 @@ pub(super) struct Upgrade {
     pub(super) handover: Handover,
     /// Still executable after the package manager has replaced the file.
     old_binary: Option<OwnedFd>,
+    checked: Option<FileVersion>,
+}
+
+/// The inode and the change time of a file.
+#[derive(PartialEq, Eq)]
+pub(super) struct FileVersion(u64, i64, i64);
+
+/// Finds the binary as `exec` does.
+fn installed_version() -> Option<FileVersion> {
+    let (name, search_path) = (program(), env::var_os("PATH").unwrap_or_default());
+    let found = match name.as_encoded_bytes().contains(&b'/') {
+        true => fs::metadata(name).ok(),
+        false => env::split_paths(&search_path).find_map(|it| fs::metadata(it.join(&name)).ok()),
+    };
+    found.map(|it| FileVersion(it.ino(), it.ctime(), it.ctime_nsec()))
 }
 
 /// Verifies that the installed binary accepts this agent's arguments and configuration.
-pub(super) async fn check_installed_binary() -> anyhow::Result<()> {
+pub(super) async fn check_installed_binary() -> anyhow::Result<Option<FileVersion>> {
+    let version = installed_version();
     let mut child = tokio::process::Command::from(command(&program()));
     child.arg("-check-upgrade").stdin(Stdio::null()).kill_on_drop(true);
     let output = timeout(CHECK_TIMEOUT, child.output())
@@ -75,14 +91,14 @@ pub(super) async fn check_installed_binary() -> anyhow::Result<()> {
         output.status,
         String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or("no error message")
     );
-    Ok(())
+    Ok(version)
 }
 
 impl Upgrade {
-    pub(super) fn new(handover: Handover) -> anyhow::Result<Self> {
+    pub(super) fn new(handover: Handover, checked: Option<FileVersion>) -> anyhow::Result<Self> {
         ensure!(handover.sockets.len() < MAX_DESCRIPTORS, "the agent has too many listeners");
         let binary = File::open("/proc/self/exe").context("opening the running binary")?;
-        Ok(Self { handover, old_binary: Some(binary.into()) })
+        Ok(Self { handover, old_binary: Some(binary.into()), checked })
     }
 
     /// Reads the previous binary's message from stdin, if there is one.
@@ -109,11 +125,15 @@ impl Upgrade {
             fs::write("/proc/self/comm", name.as_encoded_bytes()).ok();
         }
         let old_binary = if is_rollback { None } else { sockets.pop() };
-        Ok(Self { handover: Handover { sockets, tokens }, old_binary })
+        Ok(Self { handover: Handover { sockets, tokens }, old_binary, checked: None })
     }
 
     /// Executes the installed binary, or else the old one. Returns only if both fail.
     pub(super) fn execute(&self) {
+        if installed_version() != self.checked {
+            println!("==> The binary has changed since its check");
+            return self.roll_back();
+        }
         let Err(error) = self.exec(&program(), self.old_binary.as_ref());
         println!("==> Failed to execute the new binary: {}", chain(error.as_ref()));
         self.roll_back();

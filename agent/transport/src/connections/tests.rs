@@ -29,6 +29,8 @@ async fn connect_with_delays(seconds: [u64; 3]) -> Vec<bool> {
     let (pool, mut results) = (Connections::over(network.clone()), Vec::new());
     for delay in seconds {
         *network.delay.lock().unwrap() = Duration::from_secs(delay);
+        // A caller shares a failure of the same instant.
+        tokio::time::advance(Duration::from_millis(1)).await;
         let started = Instant::now();
         results.push(pool.connect(([127, 0, 0, 1], 1).into(), "dc1").await.is_ok());
         assert!(started.elapsed() < Duration::from_secs(1));
