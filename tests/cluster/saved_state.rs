@@ -193,7 +193,7 @@ fn state_directory_survives_a_reboot_until_the_token_is_rejected() {
     mesh.client.machine.stdout("mkdir $(ls state/*api*.lock | sed s/lock$/state.new/)");
     write_intention(&mesh.server, "guest", "api", "deny");
     mesh.client.wait_for_output(
-        "consul doctor | grep -m1 -o 'cannot save its state'",
+        &format!("consul doctor -token {MANAGEMENT_TOKEN} | grep -m1 -o 'cannot save its state'"),
         "cannot save its state",
     );
     mesh.client.assert_output("find state -name '*api*.state'", "", 1);
@@ -201,7 +201,8 @@ fn state_directory_survives_a_reboot_until_the_token_is_rejected() {
         "consul acl token read -self -token {} | awk '/^AccessorID/ {{print $2}}'",
         mesh.token
     );
-    mesh.server.stdout(&format!("consul acl token delete -id $({accessor})"));
+    mesh.server
+        .stdout(&format!("consul acl token delete -token {MANAGEMENT_TOKEN} -id $({accessor})"));
     mesh.client.wait_for_output("find state -name '*.state'", "");
 }
 
