@@ -9,13 +9,15 @@ use serde_json::json;
 
 use crate::{
     adoption::{ENTRY_URL, call, doctor, load::Load, wait_for_text},
-    drills::faults::{SIDECARS, kill_containers},
+    drills::faults::kill_containers,
     kubectl::{ADOPTED_NAMESPACE as NAMESPACE, Cluster, SYSTEM, eventually},
 };
 
 const BATCH: &str = "deployment/batch";
 const OPERATOR: &str = "deployment/lictor-operator";
 const RECORDS: &str = "configmap/lictor-security-records";
+const SIDECAR_ID: &str =
+    r#"{.status.initContainerStatuses[?(@.name=="lictor-sidecar")].containerID}"#;
 const SNAPSHOT: &str = "/data/older.snap";
 
 /// The operator is down during the restore, so the servers must hold the pods on their own.
@@ -107,10 +109,11 @@ fn restart_sidecars_of_api(cluster: &Cluster) {
         "jsonpath={.items[*].metadata.name}",
     ]);
     for pod in pods.split(' ').filter(|it| it.starts_with("api-")) {
-        if kill_containers(cluster, NAMESPACE, pod, SIDECARS).is_some() {
+        if kill_containers(cluster, NAMESPACE, pod, SIDECAR_ID).is_some() {
             wait_for_text("starting from the saved state", || {
                 cluster.try_kubectl(&["-n", NAMESPACE, "logs", pod, "-c", "lictor-sidecar"])
             });
+            cluster.kubectl(&["-n", NAMESPACE, "wait", "--for=condition=Ready", "pod", pod]);
         }
     }
     eventually("calls succeed without servers", 30, || call(cluster, "visitor", ENTRY_URL));

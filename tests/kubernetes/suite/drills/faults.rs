@@ -27,7 +27,7 @@ const SERVER_SELECTOR: &str = "app.kubernetes.io/component=server";
 const SIDECAR_CONTAINER: &str = "lictor-sidecar";
 /// JSONPaths of the IDs of a pod's containers.
 const APP_CONTAINER_IDS: &str = "{.status.containerStatuses[*].containerID}";
-pub(crate) const SIDECARS: &str = "{.status.initContainerStatuses[*].containerID}";
+pub(super) const SIDECARS: &str = "{.status.initContainerStatuses[*].containerID}";
 
 /// Returns the directory of the Kubernetes cluster that `tests/kubernetes/run.sh` created, or
 /// `None` for any other cluster. Tests may kill processes on the node only in a cluster that this
