@@ -42,13 +42,14 @@ use crate::{
 };
 
 /// Timeout of the whole cleanup. The chart gives operator pods a 60-second grace period.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(15);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Total timeout of the requests to the servers.
 const SERVERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before the cleanup is retried, if some objects could not be deleted.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Longest expected time between Helm applying the operator's ServiceAccount and its ConfigMap.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longest expected time from an uninstall until an immediate reinstall has applied the operator's
+/// ConfigMap. Helm fails if the ServiceAccount disappears between its read and its patch.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The cleanup could not start or did not finish.
 #[derive(Debug, thiserror::Error)]
