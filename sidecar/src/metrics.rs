@@ -143,7 +143,9 @@ fn describe_metrics() {
 
 pub(crate) fn set_problems(problems: &[ReportedProblem]) {
     let label = |name: serde_json::Value| name.as_str().unwrap_or_default().to_owned();
-    for reported in (1..).map_while(|number| Code::try_from(number).ok()) {
+    let codes = (1..).map_while(|number| Code::try_from(number).ok());
+    // An idle connection must not raise an alert.
+    for reported in codes.filter(|it| *it != Code::Unanswered) {
         let ProxyProblem { code, verdict, .. } = ProxyProblem::new(reported.into());
         let count = problems.iter().filter(|problem| problem.code() == reported).count();
         gauge!(PROBLEMS, "code" => label(json!(code)), "verdict" => label(json!(verdict)))

@@ -9,6 +9,7 @@ mod counts;
 mod labels;
 pub(crate) mod peer_names;
 mod response;
+mod silence;
 mod table;
 mod turns;
 mod waits;

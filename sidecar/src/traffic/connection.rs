@@ -104,7 +104,9 @@ impl Connection {
             }
             Phase::AwaitingResponse(since) if has_sent && now - *since > MIN_WAIT => {
                 wait.mark_one_way();
-                self.phase = Phase::Established(Turns::new(now));
+                let mut turns = Turns::new(now);
+                turns.send(wait, now);
+                self.phase = Phase::Established(turns);
                 self.count(None, now);
             }
             Phase::AwaitingGreeting(since) | Phase::AwaitingResponse(since)

@@ -24,6 +24,8 @@ pub(crate) struct ResponseProgress {
     phase: Phase,
     /// Whether the request is among the waiting calls of its pair.
     is_waiting: bool,
+    /// Whether the body has paused, but may be an idle stream.
+    is_silent: bool,
     has_length: bool,
     /// Set while the destination, and not a slow caller, delays the body.
     paused_at: Option<Instant>,
@@ -60,6 +62,7 @@ impl ResponseProgress {
         let phase = mem::replace(&mut self.phase, Phase::Answered);
         let is_followed = mem::take(&mut self.is_waiting) || phase == Phase::InBody;
         if let Some(wait) = wait.filter(|_| is_followed) {
+            self.end_silence(wait);
             let now = Instant::now();
             // The duration of a download is no measure of the usual wait.
             wait.respond(
@@ -83,6 +86,7 @@ impl ResponseProgress {
 
     /// Records a part of the body other than the last.
     pub(crate) fn receive_part(&mut self, wait: &Wait, began: Instant, now: Instant) {
+        self.end_silence(wait);
         if mem::take(&mut self.is_waiting) {
             wait.withdraw();
         }
@@ -106,7 +110,16 @@ impl ResponseProgress {
                 || wait.complete_bodies.load(Relaxed) < MIN_COMPLETE_BODIES;
             if self.has_length || !is_stream {
                 self.begin(wait, now);
+            } else {
+                self.is_silent = true;
+                wait.begin_silence(now);
             }
+        }
+    }
+
+    fn end_silence(&mut self, wait: &Wait) {
+        if mem::take(&mut self.is_silent) {
+            wait.end_silence();
         }
     }
 
@@ -117,6 +130,13 @@ impl ResponseProgress {
         began: Instant,
         now: Instant,
     ) -> Option<Instant> {
+        // A body that has resumed after a pause is a working stream.
+        if let Some((wait, paused_at)) = wait.zip(self.paused_at)
+            && self.is_silent
+            && self.longest_pause <= MIN_WAIT
+        {
+            wait.abandon_silence(paused_at, now);
+        }
         let stalled_at = self
             .paused_at
             .filter(|it| self.is_waiting && now - *it > MIN_WAIT + 2 * self.longest_pause);
@@ -145,21 +165,21 @@ mod tests {
         let (sized, json) = ((CONTENT_LENGTH, "9"), (CONTENT_TYPE, "application/json"));
         // `<` is a part of the body, `?` an empty read, `.` one second, and `x` the caller's leave.
         // `+` stands for the pair's earlier complete bodies.
-        for ((name, value), events, hangs, fails) in [
-            (&sized, "?", true, false),
-            (&sized, "<?<?", true, false),
-            (&sized, "<?.x", true, true),
-            (&sized, "<?x", false, false),
-            (&sized, "<?<.", false, false),
-            (&sized, "<?.<?.<", false, false),
-            (&json, "?.x", true, true),
-            (&json, "<?.x", false, false),
-            (&json, "+<?.", true, false),
-            (&json, "+<?....x", true, true),
-            (&json, "+<?.<?....x", false, false),
-            (&sized, "<?..<?.x", false, false),
-            (&json, "<?.", false, false),
-            (&(CONTENT_TYPE, "text/event-stream"), "?.x", false, false),
+        for ((name, value), events, hangs, fails, is_unanswered) in [
+            (&sized, "?", true, false, false),
+            (&sized, "<?<?", true, false, false),
+            (&sized, "<?.x", true, true, false),
+            (&sized, "<?x", false, false, false),
+            (&sized, "<?<.", false, false, false),
+            (&sized, "<?.<?.<", false, false, false),
+            (&json, "?.x", true, true, false),
+            (&json, "<?.x", false, false, true),
+            (&json, "+<?.", true, false, false),
+            (&json, "+<?....x", true, true, false),
+            (&json, "+<?.<?....x", false, false, false),
+            (&sized, "<?..<?.x", false, false, false),
+            (&json, "<?.", false, false, true),
+            (&(CONTENT_TYPE, "text/event-stream"), "?.x", false, false, false),
         ] {
             let mut now = Instant::now();
             let (wait, mut has_failed) = (Wait::new(now, true), false);
@@ -182,8 +202,9 @@ mod tests {
                     }
                 }
             }
-            let problem = wait.problem(now + Duration::from_secs(20));
-            assert_eq!((problem.is_some(), has_failed), (hangs, fails), "{value} {events}");
+            now += Duration::from_secs(20);
+            let found = (wait.problem(now).is_some(), has_failed, wait.unanswered(now).is_some());
+            assert_eq!(found, (hangs, fails, is_unanswered), "{value} {events}");
         }
     }
 }

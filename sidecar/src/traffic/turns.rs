@@ -1,7 +1,8 @@
 //! Detects a hang on an established TCP connection, such as one of a database pool.
 //!
 //! The bytes are opaque, and acknowledgements get no response. A message therefore counts as a
-//! request only if the earlier ones like it were answered.
+//! request only if the earlier ones like it were answered. Any other message begins a
+//! [silence](super::silence).
 
 use std::{
     sync::atomic::Ordering::Relaxed,
@@ -31,6 +32,9 @@ pub(super) struct Turns {
     /// Whether a single message has stayed unanswered until the next one, as a MySQL close does.
     has_unanswered: bool,
     open: Option<Turn>,
+    /// The time of the first message since the last response. Set while a turn is open.
+    silent_since: Option<Instant>,
+    responses: u32,
 }
 
 /// The caller's messages since the last response.
@@ -53,10 +57,16 @@ impl Turns {
             alternations: Some(0),
             has_unanswered: false,
             open: None,
+            silent_since: None,
+            responses: 0,
         }
     }
 
     pub(super) fn send(&mut self, wait: &Wait, now: Instant) {
+        if self.silent_since.is_none() {
+            self.silent_since = Some(now);
+            wait.begin_silence(now);
+        }
         let follows_pause = now - self.received_at >= MIN_PAUSE;
         self.alternations = self.alternations.filter(|_| self.open.is_none());
         if let Some(turn) = &mut self.open {
@@ -87,6 +97,8 @@ impl Turns {
         self.received_at = now;
         // Data that the destination pushes does not answer the other connections.
         let Some(turn) = self.open.take() else { return };
+        (self.silent_since, self.responses) = (None, self.responses.saturating_add(1));
+        wait.end_silence();
         // A destination that starts, and then sets the pace, delivers messages to a consumer.
         let is_delivery =
             !wait.does_caller_start.load(Relaxed) && now - turn.began >= MIN_DELIVERY_PAUSE;
@@ -102,6 +114,11 @@ impl Turns {
 
     pub(super) fn end(&mut self, wait: &Wait, now: Instant) {
         let Some(mut turn) = self.open.take() else { return };
+        wait.end_silence();
+        // A connection with many responses has shown that the application works.
+        if let Some(began) = self.silent_since.filter(|_| self.responses < MIN_ALTERNATIONS) {
+            wait.abandon_silence(began, now);
+        }
         // Many protocols announce the close with a last message.
         if now - turn.began < MIN_WAIT {
             turn.withdraw(wait);
@@ -138,7 +155,6 @@ mod tests {
     #[test]
     fn only_messages_like_the_answered_ones_wait() {
         let (waits, hang) = (Some(Code::CallWaits), Some(Code::CallsHang));
-        // `>` is sent and `<` is received data, `.` is one second, and `x` is the close.
         for (protocol, repeated, last, expected) in [
             ("idle pool", ".><", "", None),
             ("hung pool", ".><", ".>", waits),
@@ -151,18 +167,45 @@ mod tests {
             ("logs over TLS", "", ".><.><.>.>.>", None),
             ("publisher with heartbeats", ".>.><", ".>.>.>", None),
         ] {
-            let mut now = Instant::now();
-            let (wait, mut turns) = (Wait::new(now, false), Turns::new(now));
-            for event in (repeated.repeat(40) + last).chars() {
-                match event {
-                    '>' => turns.send(&wait, now),
-                    '<' => turns.receive(&wait, now),
-                    'x' => turns.end(&wait, now),
-                    _ => now += Duration::from_secs(1),
-                }
-            }
-            let problem = wait.problem(now + Duration::from_secs(20));
-            assert_eq!(problem.map(|it| it.code()), expected, "{protocol}");
+            let (wait, later) = play(&(repeated.repeat(40) + last));
+            assert_eq!(wait.problem(later).map(|it| it.code()), expected, "{protocol}");
         }
+    }
+
+    #[test]
+    fn other_messages_without_a_response_are_reported_as_unanswered() {
+        for (protocol, events, expected) in [
+            ("hang at the second query", ".>", true),
+            ("hang of a request in two writes", ">><>>", true),
+            ("timeout after a TLS handshake", "><>...>x", true),
+            ("late response", ".>...<", false),
+            ("close message", "><...>x", false),
+            ("pushed data", "><.<", false),
+            ("close of idle HTTP/2", &("><>".repeat(40) + "...x"), false),
+        ] {
+            let (wait, later) = play(events);
+            assert_eq!(
+                (wait.problem(later), wait.unanswered(later).is_some()),
+                (None, expected),
+                "{protocol}"
+            );
+        }
+        let (wait, later) = play(">...x");
+        assert_eq!(wait.unanswered(later + Duration::from_secs(60)), None);
+    }
+
+    /// `>` is sent and `<` is received data, `.` is one second, and `x` is the close.
+    fn play(events: &str) -> (Wait, Instant) {
+        let mut now = Instant::now();
+        let (wait, mut turns) = (Wait::new(now, false), Turns::new(now));
+        for event in events.chars() {
+            match event {
+                '>' => turns.send(&wait, now),
+                '<' => turns.receive(&wait, now),
+                'x' => turns.end(&wait, now),
+                _ => now += Duration::from_secs(1),
+            }
+        }
+        (wait, now + Duration::from_secs(20))
     }
 }

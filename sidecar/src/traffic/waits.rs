@@ -18,7 +18,7 @@ use lictor_api::{
     traffic::MAX_SERIES_PER_REPORT,
 };
 
-use super::{FailureReason, labels::SeriesKey, lock};
+use super::{FailureReason, labels::SeriesKey, lock, silence::Silence};
 
 /// A caller that sends more after this time does not wait for a response. One that leaves has given up.
 pub(super) const MIN_WAIT: Duration = Duration::from_millis(500);
@@ -58,6 +58,7 @@ pub(crate) struct Wait {
     pub(super) has_timeouts: AtomicBool,
     /// The HTTP bodies without a length that have ended.
     pub(super) complete_bodies: AtomicU8,
+    silence: Silence,
 }
 
 impl Waits {
@@ -77,7 +78,12 @@ impl Waits {
 
     pub(super) fn problems(&self, now: Instant) -> Vec<ReportedProblem> {
         let waits = lock(&self.0);
-        waits.iter().filter_map(|(key, wait)| Some(key.label_problem(wait.problem(now)?))).collect()
+        waits
+            .iter()
+            .filter_map(|(key, wait)| {
+                Some(key.label_problem(wait.problem(now).or_else(|| wait.unanswered(now))?))
+            })
+            .collect()
     }
 }
 
@@ -99,6 +105,7 @@ impl Wait {
             does_caller_start: AtomicBool::new(is_http),
             has_timeouts: AtomicBool::new(false),
             complete_bodies: AtomicU8::new(0),
+            silence: Silence::default(),
         }
     }
 
@@ -126,6 +133,7 @@ impl Wait {
     pub(crate) fn respond(&self, began: Instant, now: Instant) {
         self.record_duration(began, now);
         self.clear();
+        self.silence.respond();
         self.has_responded.store(true, Relaxed);
     }
 
@@ -182,6 +190,27 @@ impl Wait {
         self.clear();
         self.was_dropped.store(false, Relaxed);
         self.is_one_way.store(true, Relaxed);
+    }
+
+    /// Records a call that may need no more data. It must end with [`Self::end_silence`].
+    pub(super) fn begin_silence(&self, now: Instant) {
+        self.silence.begin(self.clock(now));
+    }
+
+    pub(super) fn end_silence(&self) {
+        self.silence.end();
+    }
+
+    /// Records that such a call has ended, if that may have been a timeout.
+    pub(super) fn abandon_silence(&self, began: Instant, now: Instant) {
+        if now - began > MIN_WAIT {
+            self.silence.abandon(self.clock(now));
+        }
+    }
+
+    pub(super) fn unanswered(&self, now: Instant) -> Option<ReportedProblem> {
+        let detail = self.silence.describe(self.clock(now), MIN_HANG_SECONDS, MEMORY_SECONDS)?;
+        Some(ReportedProblem { code: Code::Unanswered.into(), detail, ..<_>::default() })
     }
 
     pub(super) fn is_hanging(&self, now: Instant) -> bool {

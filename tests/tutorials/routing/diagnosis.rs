@@ -1,6 +1,10 @@
 //! `lictor explain` and `lictor doctor` while HTTP traffic fails or cannot go where it should.
 
-use std::{net::TcpListener, process::Command};
+use std::{
+    io::{Read as _, Write as _},
+    net::TcpListener,
+    process::Command,
+};
 
 use harness::{Process, binary::binary, eventually, ports, tools};
 use serde_json::json;
@@ -212,6 +216,26 @@ fn calls_without_a_timeout_are_reported_while_they_hang() {
     eventually("the end of the problems", || {
         (!crate::text(&mesh.agent.cli(&["doctor"])).contains("gets no responses")).then_some(())
     });
+}
+
+#[test]
+fn first_body_that_stalls_is_unconfirmed_until_it_ends() {
+    let mut mesh = Mesh::start("http");
+    let application = TcpListener::bind("127.0.0.1:0").unwrap();
+    application.set_nonblocking(true).unwrap();
+    mesh.start_sidecar("api", "api", application.local_addr().unwrap().port(), 1);
+    mesh.agent.wait_for_passing("api-sidecar-proxy", 1);
+    let [api] = mesh.start_caller(["api"]);
+    let _request = api.start_request("GET /", &[]);
+    let (mut stream, _) = eventually("the request", || application.accept().ok());
+    stream.read_exact(&mut [0]).unwrap();
+    stream.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n").unwrap();
+    mesh.expect_output("explain web api", 0, &["The results are unknown"]);
+    for command in ["doctor", "top -once"] {
+        mesh.expect_output(command, 0, &["cannot tell an idle connection from a hang"]);
+    }
+    stream.write_all(b"0\r\n\r\n").unwrap();
+    mesh.expect_output("explain web api", 0, &["web reaches api"]);
 }
 
 #[test]

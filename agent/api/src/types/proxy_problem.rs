@@ -69,6 +69,8 @@ pub enum ProxyProblemCode {
     CertificateExpiring,
     IdentityExpiring,
     StateNotSaved,
+    /// Sent data or a begun body has no further response, but the protocol may need none.
+    Unanswered,
     /// A problem that a newer version reports.
     #[default]
     #[serde(other)]
@@ -131,6 +133,11 @@ impl ProxyProblem {
                 "cannot save its state for a restart",
                 "make its state directory writable, or free disk space",
             ),
+            Code::Unanswered => (
+                Unknown,
+                "cannot tell an idle connection from a hang",
+                "if callers wait, check the called application",
+            ),
             Code::Unknown => (Unknown, "has a problem", "read its log, and upgrade the servers"),
         };
         Self { code, verdict, effect: effect.to_owned(), fix: fix.to_owned(), ..Self::default() }
@@ -152,6 +159,7 @@ impl From<Code> for ProxyProblemCode {
             Code::CertificateExpiring => Self::CertificateExpiring,
             Code::IdentityExpiring => Self::IdentityExpiring,
             Code::StateNotSaved => Self::StateNotSaved,
+            Code::Unanswered => Self::Unanswered,
             Code::Unspecified => Self::Unknown,
         }
     }

@@ -44,6 +44,9 @@ pub struct TrafficSummary {
     /// Sorted. Like the coverage, they do not depend on `?service`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<ProxyProblem>,
+    /// Like `problems`, for the code `unanswered`. A healthy mesh can have these.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unanswered: Vec<ProxyProblem>,
 }
 
 /// The calls from one service to one subset of another service, over one route and gateway.

@@ -8,6 +8,8 @@ use super::{Finding, Verdict, reported_line};
 
 /// The subject of these findings.
 pub(crate) const PROXY: &str = "proxy";
+/// The subject of [`unanswered_finding`].
+pub(crate) const UNANSWERED: &str = "unconfirmed";
 const MAX_LISTED: usize = 5;
 
 /// Returns one finding for each service, port and code, up to a limit. `problems` must be sorted.
@@ -24,6 +26,18 @@ pub(crate) fn findings<'a>(problems: impl IntoIterator<Item = &'a ProxyProblem>)
         listed.push(Finding::new(next.verdict, PROXY, text, "GET /v1/internal/traffic lists them"));
     }
     listed
+}
+
+/// Names calls that may be idle or may hang. A healthy mesh has such calls, so this is no warning.
+pub(crate) fn unanswered_finding<'a>(
+    calls: impl IntoIterator<Item = &'a ProxyProblem>,
+) -> Option<Finding> {
+    let mut calls = calls.into_iter();
+    let Finding { mut text, mend, .. } = finding(calls.next()?, 0);
+    if let others @ 1.. = calls.count() {
+        text = format!("{text}; similar reports: {others}");
+    }
+    Some(Finding::new(Verdict::Ok, UNANSWERED, text, mend))
 }
 
 fn finding(problem: &ProxyProblem, similar: usize) -> Finding {

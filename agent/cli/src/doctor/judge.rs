@@ -126,6 +126,8 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     findings.extend(rebuild::findings(&facts.rebuild, has_operator));
     findings
         .extend(proxies::findings(visible(&facts.traffic).into_iter().flat_map(|it| &it.problems)));
+    findings
+        .extend(visible(&facts.traffic).and_then(|it| proxies::unanswered_finding(&it.unanswered)));
     findings.extend(degraded::findings(&facts.degraded));
     findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
     findings.extend(gateways::findings(

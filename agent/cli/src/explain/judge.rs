@@ -21,8 +21,13 @@ use super::{
     service_backend, traffic,
 };
 use crate::diagnosis::{
-    DiagnosisReport, FetchError, Finding, Verdict, envoy::ENVOY, gateway::GATEWAY, proxies::PROXY,
-    repeats_missing_link, traffic::TRAFFIC, unapplied_findings,
+    DiagnosisReport, FetchError, Finding, Verdict,
+    envoy::ENVOY,
+    gateway::GATEWAY,
+    proxies::{PROXY, UNANSWERED},
+    repeats_missing_link,
+    traffic::TRAFFIC,
+    unapplied_findings,
 };
 
 /// A failure of these steps can leave other calls working.
@@ -87,6 +92,10 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
         || ["caller", GATEWAY, ENVOY].into_iter().any(|subject| has_failed(&findings, subject))
     {
         findings.retain(|it| it.verdict != Verdict::Ok || !matches!(it.subject, "way" | TRAFFIC));
+    }
+    // The counts take a call for a success at its first response.
+    if findings.iter().any(|it| it.subject == UNANSWERED) {
+        findings.retain(|it| it.verdict != Verdict::Ok || it.subject != TRAFFIC);
     }
     if has_failed(&findings, TRAFFIC) {
         findings.retain(|it| !matches!(it.subject, "ext-authz" | "way"));
@@ -174,7 +183,9 @@ pub(super) fn build_explain_report(
         .iter()
         .any(|it| matches!(it.subject, "upstream" | LISTENER) && it.verdict == Verdict::Ok);
     let is_unobserved = findings.iter().any(|it| it.subject == traffic::COVERAGE);
+    let is_unanswered = findings.iter().any(|it| it.subject == UNANSWERED);
     let has_doubt = is_unobserved
+        || is_unanswered
         || findings
             .iter()
             .any(|it| it.verdict != Verdict::Ok && DOUBT_SUBJECTS.contains(&it.subject));
@@ -194,6 +205,10 @@ pub(super) fn build_explain_report(
         }
     });
     DiagnosisReport::new(findings, |verdict, text| match verdict {
+        Verdict::Ok if is_unanswered => format!(
+            "The mesh allows {source} to call {destination}. The results are unknown, because some \
+             calls are either idle or hang"
+        ),
         Verdict::Ok if is_unobserved => format!(
             "The mesh allows {source} to call {destination}. The results are unknown, because Envoy \
              does not report its calls"

@@ -11,7 +11,7 @@ pub(super) fn proxy_findings(facts: &ExplainFacts) -> Vec<Finding> {
     let is_used = |port| routes().next().is_none() || routes().any(|it| it.listener.port == port);
     let is_called =
         |name: &str| name.is_empty() || facts.is_destination(name) || receives_calls(facts, name);
-    proxies::findings(problems(facts).filter(|problem| {
+    let is_on_path = |problem: &&ProxyProblem| {
         let ProxyProblem { service, port, upstream, caller, .. } = problem;
         let is_of_source =
             facts.is_source(service) && caller.is_empty() && port.is_none_or(is_used);
@@ -19,7 +19,11 @@ pub(super) fn proxy_findings(facts: &ExplainFacts) -> Vec<Finding> {
         let is_inbound = (caller.is_empty() || facts.is_source(caller))
             && (upstream.is_empty() || !facts.is_destination(service));
         (is_of_source || is_inbound && receives_calls(facts, service)) && is_called(upstream)
-    }))
+    };
+    let unanswered = visible(&facts.traffic).into_iter().flat_map(|it| &it.unanswered);
+    let mut findings = proxies::findings(problems(facts).filter(is_on_path));
+    findings.extend(proxies::unanswered_finding(unanswered.filter(is_on_path)));
+    findings
 }
 
 /// The receiving proxy enforces a deny, so the deny is certain only if that proxy has it.

@@ -7,7 +7,7 @@ use lictor_api::{
     contract::SIDECAR_PROXY_SUFFIX,
     failure::Class,
     namespace,
-    types::proxy_problem::{ProblemVerdict, ProxyProblem},
+    types::proxy_problem::{ProblemVerdict, ProxyProblem, ProxyProblemCode},
     types::traffic::{
         CountedBy, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary, UNKNOWN_CALLER,
         is_unidentified_caller,
@@ -57,7 +57,7 @@ pub(super) struct JsonRow<'a> {
 impl Report {
     /// `is_partial` says whether ACLs may have hidden rows.
     pub(super) fn new(
-        summary: TrafficSummary,
+        mut summary: TrafficSummary,
         scope: Scope<'_>,
         period: Period,
         is_partial: bool,
@@ -83,6 +83,17 @@ impl Report {
             notes.push(format!("No traffic{subject} in the last {length}. {hint}"));
         }
         notes.extend(coverage_notes(&summary, is_partial));
+        let unanswered = summary.unanswered.iter().filter(|it| {
+            scope.service.is_none_or(|name| {
+                [&it.service, &it.caller, &it.upstream]
+                    .iter()
+                    .any(|it| it.eq_ignore_ascii_case(name))
+            })
+        });
+        notes.extend(
+            proxies::unanswered_finding(unanswered).map(|it| format!("Unconfirmed: {}.", it.text)),
+        );
+        summary.problems.append(&mut summary.unanswered);
         let mut rows = summary.rows;
         // The sort is stable and ignores rates, so rows keep their places between refreshes.
         rows.sort_by_cached_key(|row| {
@@ -105,7 +116,8 @@ impl Report {
 
     /// Returns the lines below the table.
     pub(super) fn footer(&self) -> Vec<String> {
-        let problems = proxies::findings(&self.problems).into_iter();
+        let problems = self.problems.iter().filter(|it| it.code != ProxyProblemCode::Unanswered);
+        let problems = proxies::findings(problems).into_iter();
         problems.map(|it| format!("Problem: {}.", it.text)).chain(self.notes.clone()).collect()
     }
 

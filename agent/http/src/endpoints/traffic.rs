@@ -23,6 +23,7 @@ pub(crate) async fn live_traffic(cx: Context, request: Request) -> Result<Respon
     };
     let filtered = cx.retain_visible(&mut reading.summary.rows, may_see_row)?
         | cx.retain_visible(&mut reading.summary.problems, proxies::may_see_problem)?;
+    proxies::separate_unanswered(&mut reading.summary);
     Ok(Response::json(&reading.summary)?.filtered(filtered))
 }
 

@@ -9,7 +9,7 @@ import { isPod, withoutIdentityOnly } from './instance';
 import { describeDestination } from './linked-services';
 import { fold, type Decision } from './mesh';
 import { splitName, upstreamReference } from './namespace';
-import { proxyFindings, verdictOf } from './proxy-problems';
+import { proxyFindings, UNANSWERED_SUBJECT, verdictOf } from './proxy-problems';
 import { authorizationFindings, destinationShare, hopFindings, routeFindings } from './route-findings';
 import { allSplits, isLocalTarget, type IntentionDecision, type RouteExplanation } from './routes';
 import { sourceFinding, TRAFFIC_SUBJECT, trafficFindings } from './traffic-findings';
@@ -76,8 +76,10 @@ export function explain(facts: Facts): Finding[] {
       add('warning', 'upstream', text, `add destination_name = "${destination}" to its upstreams`);
     }
   }
-  const problems = problemsOnPath(facts);
+  const problems = problemsOnPath(facts, 'Problems');
   steps.push(...proxyFindings([...new Set([...problems.sending, ...problems.receiving])]));
+  const [unanswered] = proxyFindings(Object.values(problemsOnPath(facts, 'Unanswered')).flat());
+  if (unanswered) add('ok', UNANSWERED_SUBJECT, unanswered.text, unanswered.mend);
   if (routing?.Gateway?.IsOutsideMesh) return [...steps, ...outsideMeshFindings(routing, facts), ...trafficFindings(facts.traffic, source, destination)];
   const share = destinationShare(routing, destination);
   if (share === 'all') steps.push(...destinationFindings(facts));
@@ -102,8 +104,8 @@ export function explain(facts: Facts): Finding[] {
 }
 
 /** Selects the problems of the local proxies that the calls pass. It must match agent/cli/src/explain/proxies.rs. */
-function problemsOnPath({ source, destination, routing, traffic }: Facts) {
-  const problems = (traffic?.kind === 'current' && traffic.summary.Problems) || [];
+function problemsOnPath({ source, destination, routing, traffic }: Facts, list: 'Problems' | 'Unanswered') {
+  const problems = (traffic?.kind === 'current' && traffic.summary[list]) || [];
   const ports = routing?.Gateway?.Routes.map((route) => route.Listener.Port) ?? [];
   // Without visible routes, any listener may lead to the destination.
   const isUsed = (port: number | null) => port === null || !ports.length || ports.includes(port);
@@ -200,6 +202,9 @@ export const local = ({ LocalBindSocketPath: path, LocalBindAddress: host, Local
 export function summary(steps: Finding[], source: string, destination: string) {
   const { verdict, subject, text } = [...steps].sort(byVerdict)[0]!;
   if (verdict === 'broken' && subject === TRAFFIC_SUBJECT) return { verdict, text: `Calls from ${source} to ${destination} are failing: ${text}.` };
+  if ((verdict === 'ok' || verdict === 'warning') && steps.some((step) => step.subject === UNANSWERED_SUBJECT)) {
+    return { verdict, text: `The mesh allows ${source} to call ${destination}. The results are unknown, because some calls are either idle or hang.` };
+  }
   const words = {
     ok: `${source} reaches ${destination}.`,
     warning: `${source} reaches ${destination}, but check this first: ${text}.`,

@@ -2,7 +2,8 @@ import { expect, test } from 'vitest';
 
 import { explain, summary, type Facts } from './explain';
 import { combineHealth } from './health';
-import { proxyFindings, type ProxyProblem } from './proxy-problems';
+import { isInDoubt, proxyFindings, type ProxyProblem } from './proxy-problems';
+import type { TrafficRow } from './traffic';
 import type { Instance } from './types';
 
 const BARE: ProxyProblem = { Code: 'new_code', Service: 'API', Port: null, Node: 'n', ProxyID: 'p', Detail: '' };
@@ -33,4 +34,11 @@ test('explain reports the problems on its path, and doubts a deny by a proxy in 
   expect(['api', 'db'].map((Upstream) => verdict({ ...BARE, Service: 'web', Upstream }))).toEqual(['unknown', 'ok']);
   expect(['web', 'batch'].map((Caller) => verdict({ ...BARE, Caller }))).toEqual(['unknown', 'ok']);
   expect([verdict(BARE), verdict(BARE, false), verdict({ ...BARE, Service: 'web' }, false)]).toEqual(['unknown', 'unknown', 'broken']);
+});
+
+test('a row is in doubt only for a problem of its own pair', () => {
+  const row = { Source: 'web', Destination: 'api', Status: 'ok' } as TrafficRow;
+  const scopes = [{ Caller: 'web' }, { Service: 'web', Upstream: 'api' }, { Caller: 'job' }, { Upstream: 'db' }, { Verdict: 'warning' }];
+  expect(scopes.map((scope) => isInDoubt(row, [{ ...BARE, ...scope }]))).toEqual([true, true, false, false, false]);
+  expect(isInDoubt({ ...row, Status: 'failing' }, [BARE])).toBe(false);
 });

@@ -5,6 +5,9 @@ import { byVerdict, type Finding } from './findings';
 import { keyOf, plural } from './format';
 import { groupBy } from './group-by';
 import { fold } from './mesh';
+import type { TrafficRow } from './traffic';
+
+export const UNANSWERED_SUBJECT = 'unconfirmed';
 
 export type ProxyProblem = {
   Code: string;
@@ -52,4 +55,13 @@ export function proxyFindings(problems: ProxyProblem[]): (Finding & { problem: P
     const similar = group.length > 1 ? ` (and ${plural(group.length - 1, 'similar problem')})` : '';
     return { verdict: verdictOf(problem), subject: 'proxy', text: describe(problem) + similar, mend: problem.Fix?.replaceAll('`', '') ?? '', problem };
   });
+}
+
+/** Returns whether the counts of `row` look healthier than its proxies. It must match agent/cli/src/top/report.rs. */
+export function isInDoubt(row: TrafficRow, problems: ProxyProblem[]): boolean {
+  const fits = (scope: string | undefined, name: string) => !scope || fold(scope) === fold(name);
+  const affects = ({ Service, Caller, Upstream }: ProxyProblem) =>
+    (!row.SourceDatacenter && fits(Service, row.Source) && !Caller && fits(Upstream, row.Upstream || row.Destination)) ||
+    (!row.DestinationDatacenter && fits(Service, row.Destination) && !Upstream && fits(Caller, row.Source));
+  return row.Status !== 'failing' && row.Status !== 'denied' && problems.some((problem) => verdictOf(problem) !== 'warning' && affects(problem));
 }

@@ -54,7 +54,8 @@ export type TrafficRow = TrafficCounts & {
 
 export type SilentProxy = { Service: string; Node: string; ProxyID: string };
 
-export type TrafficSummary = { Seconds: number; Rows: TrafficRow[]; Coverage: { SilentProxies: SilentProxy[] }; Problems?: ProxyProblem[] };
+/** `Unanswered` has the calls that are either idle or hang. A healthy mesh can have these. */
+export type TrafficSummary = { Seconds: number; Rows: TrafficRow[]; Coverage: { SilentProxies: SilentProxy[] }; Problems?: ProxyProblem[]; Unanswered?: ProxyProblem[] };
 
 export type EmptyTarget = {
   Upstream: string;

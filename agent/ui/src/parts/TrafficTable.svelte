@@ -1,7 +1,9 @@
 <!-- The inbound, outbound or forwarded traffic rows of one service, most severe first. -->
 <script lang="ts">
   import { count, word } from '../lib/format';
+  import { traffic } from '../lib/live-traffic.svelte';
   import { fold } from '../lib/mesh';
+  import { isInDoubt } from '../lib/proxy-problems';
   import { describeReference } from '../lib/remote';
   import { toServiceTab } from '../lib/router.svelte';
   import { bySeverity, destinationOf, hasUnidentifiedSource, rowKey, sourceOf, type TrafficRow } from '../lib/traffic';
@@ -14,6 +16,7 @@
 
   const MAX_ROWS = 100;
 
+  const problems = $derived([...traffic.problems, ...(traffic.summary?.Unanswered ?? [])]);
   const shown = $derived([...rows].sort(bySeverity).slice(0, MAX_ROWS));
 
   function routingNote(row: TrafficRow) {
@@ -53,7 +56,9 @@
           </td>
           <td class="cut">{row.Subset || (row.CountedBy === 'destination' ? 'unknown' : '–')}</td>
           <td class="cut">{row.Protocol === 'tcp' ? 'TCP' : row.Route || 'unknown'}</td>
-          <td><State state={STATE_OF[row.Status]} word={row.Status} /></td>
+          <td>
+            {#if isInDoubt(row, problems)}<State state="unknown" word="unknown" />{:else}<State state={STATE_OF[row.Status]} word={row.Status} />{/if}
+          </td>
           <td class="number cut">{volume({ rate: counts.Rate, openConnections: row.OpenConnections })}</td>
           <td class={['number', { bad: row.Status === 'failing' }]}>{counts.Requests ? percent(counts.Errors, counts.Requests) : '–'}</td>
           <td class="number">{latency(counts.P50Ms)}</td>

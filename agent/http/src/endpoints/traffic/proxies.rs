@@ -74,6 +74,15 @@ pub(super) fn describe(
     problems.dedup();
 }
 
+/// Keeps one report for each side of a pair, because every proxy of a healthy mesh can have some.
+pub(super) fn separate_unanswered(summary: &mut TrafficSummary) {
+    let found = summary.problems.extract_if(.., |it| it.code == ProxyProblemCode::Unanswered);
+    summary.unanswered = found.collect();
+    summary.unanswered.dedup_by(|a, b| {
+        (&a.service, &a.upstream, &a.caller) == (&b.service, &b.upstream, &b.caller)
+    });
+}
+
 pub(super) fn may_see_problem(caller: &Caller, problem: &ProxyProblem) -> bool {
     let names = [&problem.service, &problem.upstream, &problem.caller];
     names.into_iter().all(|name| name.is_empty() || may_read_service(caller, name))
