@@ -34,8 +34,11 @@ use crate::{
     admin::{self, readiness::Handle},
     config::{Config, Source, Static, Upstreams},
     control::{
-        discovery, identity, report, restore, saver::Saver, servers::rejects_token,
-        snapshot::Snapshot, state::State,
+        discovery, identity, report, restore,
+        saver::{OpenFile, Saver},
+        servers::rejects_token,
+        snapshot::Snapshot,
+        state::State,
     },
     error::Error,
     inbound::{Inbound, expose::Exposer},
@@ -97,7 +100,18 @@ impl Sidecar {
     /// A server rejected the sidecar with a final status, the admin or metrics port is in use, or a
     /// task failed.
     pub fn run(self, shutdown: CancellationToken) -> Running {
-        Box::pin(self.serve(shutdown))
+        Box::pin(async move {
+            let mut files = Vec::from_iter(OpenFile::open(&self.config.source, &self.state)?);
+            for (state, config) in &self.others {
+                files.extend(OpenFile::open(&config.source, state)?);
+            }
+            let result = self.serve(shutdown.clone()).await;
+            // A process that fails may have been started beside one that keeps running.
+            if shutdown.is_cancelled() {
+                files.into_iter().for_each(OpenFile::close);
+            }
+            result
+        })
     }
 
     async fn serve(self, shutdown: CancellationToken) -> Result<(), Error> {

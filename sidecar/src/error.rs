@@ -17,6 +17,9 @@ pub enum Error {
         /// The server's response.
         status: Box<tonic::Status>,
     },
+    /// A later start could take the outdated file for a current one.
+    #[error("failed to update or delete the saved state {path:?}; make its directory writable")]
+    StateFile { path: std::path::PathBuf, source: std::io::Error },
     /// A required listener could not be opened.
     #[error("failed to open the {what} listener")]
     Listener {

@@ -1,5 +1,8 @@
 //! The file in which a proxy saves its configuration and its keys: a SHA-256 checksum, followed by
 //! a [`SavedState`]. All functions block.
+//!
+//! INVARIANT: while a proxy runs, a second file ties the state to the current boot. A disk that turns
+//! read-only cannot record that the state is outdated, so only a clean stop removes that tie.
 
 use std::{
     fs::{self, File},
@@ -17,6 +20,7 @@ use prost::Message as _;
 const MAX_FILE_BYTES: u64 = 128 << 20;
 /// A file that cannot be deleted gets a marker in each of these, which may be on other disks.
 const MARKER_DIRECTORIES: [&str; 2] = ["/var/tmp", "/dev/shm"];
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Debug, Clone)]
 pub struct StateFile(PathBuf);
@@ -68,24 +72,60 @@ impl StateFile {
         }
         let is_plausible = found.is_file() && found.len() <= MAX_FILE_BYTES;
         let bytes = if is_plausible { fs::read(&self.0)? } else { Vec::new() };
-        let parts = bytes.split_at_checked(SHA256_OUTPUT_LEN);
-        let verified = parts.filter(|(sum, body)| digest(&SHA256, body).as_ref() == *sum);
-        if verified.is_some() && self.markers()?.iter().any(|it| it.exists()) {
+        let state = decode(&bytes).ok_or_else(|| io::Error::other("it is damaged"))?;
+        if self.markers()?.iter().any(|it| it.exists()) {
             return Err(io::Error::other("it is outdated, and could not be deleted"));
         }
-        let state = verified.and_then(|(_, body)| SavedState::decode(body).ok());
-        state.map(Some).ok_or_else(|| io::Error::other("it is damaged"))
+        if self.tied_boot()?.is_some_and(|it| Some(it) != fs::read(BOOT_ID).ok()) {
+            return Err(io::Error::other(
+                "it may be outdated, because no clean stop preceded the reboot",
+            ));
+        }
+        Ok(Some(state))
     }
 
     /// Returns the size. A failed write deletes the file, which is outdated then.
     pub(crate) fn write(&self, state: &SavedState) -> io::Result<usize> {
-        let body = state.encode_to_vec();
-        let bytes = [digest(&SHA256, &body).as_ref(), &body].concat();
-        if let Err(error) = files::write_atomically(&self.0, &bytes) {
-            self.remove()?;
-            return Err(error);
+        let bytes = encode(state);
+        let write = || {
+            if self.tied_boot()? != Some(fs::read(BOOT_ID)?) {
+                self.remove()?;
+                self.tie_to_boot()?;
+            }
+            files::write_atomically(&self.0, &bytes)
+        };
+        write().map(|()| bytes.len()).or_else(|error| self.remove().and(Err(error)))
+    }
+
+    /// Call this before the proxy gets any update. An error means that it must not start.
+    pub(crate) fn open(&self) -> io::Result<()> {
+        match self.0.exists() && !self.boot_file().exists() {
+            true => self.tie_to_boot().or_else(|_| fs::remove_file(&self.0)),
+            false => Ok(()),
         }
-        Ok(bytes.len())
+    }
+
+    /// Makes a valid state usable after a reboot. The proxy must apply no more updates.
+    pub(crate) fn close(&self) -> io::Result<()> {
+        if matches!(self.read(), Ok(Some(_))) && self.tied_boot()?.is_some() {
+            fs::remove_file(self.boot_file())?;
+        }
+        Ok(())
+    }
+
+    fn boot_file(&self) -> PathBuf {
+        self.0.with_extension("boot")
+    }
+
+    fn tie_to_boot(&self) -> io::Result<()> {
+        files::write_atomically(&self.boot_file(), &fs::read(BOOT_ID)?)
+    }
+
+    fn tied_boot(&self) -> io::Result<Option<Vec<u8>>> {
+        match fs::read(self.boot_file()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some),
+        }
     }
 
     pub(crate) fn remove(&self) -> io::Result<()> {
@@ -96,8 +136,7 @@ impl StateFile {
             Err(error) => {
                 let mark =
                     |path: PathBuf| path.exists() || files::write_atomically(&path, &[]).is_ok();
-                let [is_marked_on_disk, _] = self.markers()?.map(mark);
-                Err(match is_marked_on_disk {
+                Err(match self.markers()?.map(mark).contains(&true) {
                     true => error,
                     false => io::Error::other(format!(
                         "{error}; the file is outdated, so delete it before the next start"
@@ -124,6 +163,17 @@ impl StateFile {
             Err(fs::TryLockError::Error(error)) => Err(error),
         }
     }
+}
+
+pub fn encode(state: &SavedState) -> Vec<u8> {
+    let body = state.encode_to_vec();
+    [digest(&SHA256, &body).as_ref(), &body].concat()
+}
+
+/// Returns `None` for a damaged file.
+pub fn decode(bytes: &[u8]) -> Option<SavedState> {
+    let (checksum, body) = bytes.split_at_checked(SHA256_OUTPUT_LEN)?;
+    (digest(&SHA256, body).as_ref() == checksum).then(|| SavedState::decode(body).ok())?
 }
 
 /// An ID can have any length and any character.
@@ -154,6 +204,32 @@ mod tests {
                 fs::write(&file.0, damaged).unwrap();
                 assert!(file.read().is_err(), "{at}");
             }
+        }
+    }
+
+    #[test]
+    fn only_a_closed_file_survives_a_reboot() {
+        for (steps, is_usable) in [
+            ("write open", true),
+            ("write close reboot open", true),
+            ("write reboot open", false),
+            ("write close reboot open reboot", false),
+            ("write reboot open close", false),
+            ("write reboot open write", true),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let file = StateFile::new(directory.path(), "web").unwrap();
+            for step in steps.split(' ') {
+                let done = match step {
+                    "write" => file.write(&SavedState::default()).map(drop),
+                    "open" => file.open(),
+                    "close" => file.close(),
+                    _ if file.boot_file().exists() => fs::write(file.boot_file(), "earlier"),
+                    _ => Ok(()),
+                };
+                done.unwrap();
+            }
+            assert_eq!(matches!(file.read(), Ok(Some(_))), is_usable, "{steps}");
         }
     }
 

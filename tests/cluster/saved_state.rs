@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use harness::{Machine, Network, tools, wait::eventually};
 use http::Method;
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::{
@@ -171,8 +172,9 @@ fn state_directory_survives_a_reboot_until_the_token_is_rejected() {
     let saved = "grep -l svc/api state/*.state | wc -l; grep -l svc/legacy state/*.state | wc -l";
     mesh.client.wait_for_output(saved, "4\n2");
     mesh.deny_guest_and_kill_server();
-    // A gateway deregisters itself when it stops.
-    mesh.client.machine.put("/v1/agent/service/deregister/edge", "");
+    mesh.client.assert_output("find state -name '*.boot' | wc -l", "5", 1);
+    mesh.for_each_proxy(|mesh, name| mesh.client.process(name).signal(Signal::SIGTERM));
+    mesh.client.wait_for_output("find state -name '*.boot'", "");
     mesh.client.machine.kill();
     mesh.for_each_proxy(Mesh::restart_proxy);
     mesh.client.machine.relaunch();
@@ -182,6 +184,9 @@ fn state_directory_survives_a_reboot_until_the_token_is_rejected() {
     mesh.restart_proxy("web");
     mesh.wait_for_log("web", "it belongs to another proxy or token");
     mesh.token = token;
+    mesh.client.machine.stdout("echo earlier | tee state/*web*.boot");
+    mesh.restart_proxy("web");
+    mesh.wait_for_log("web", "no clean stop preceded the reboot");
     mesh.client.machine.stdout("truncate -s -1 state/*web*.state");
     mesh.restart_proxy("web");
     mesh.wait_for_log("web", "it is damaged");

@@ -28,6 +28,7 @@ mod log;
 mod pattern;
 mod proxy_protocol;
 mod sprig;
+mod state_file;
 mod stored;
 mod template;
 mod tls_records;
@@ -90,6 +91,7 @@ targets! {
     consul_state: stored::check_consul_state_conversion, ["Service", "Check", "Session", "Entry", "Sources", "Peer", "ModifyIndex", [0xc0u8], [0x91u8], [0x81u8]];
     log: log::check_log_recovery, [" append:2,90", " append:1,700", " truncate:1", " purge:2", " vote", " segment", " crash:2", " crash:0,9", " zero:1,", " flip:0,", " cut:0,", " drop:", " turn:", " swap", ","];
     frames: frames::check_message_round_trips, ["\u{8}\u{1}", "\u{10}", "\u{12}\u{0}", "\u{2a}"];
+    state_file: state_file::check_state_file, ["\n\u{2}\u{10}\u{1}", "\u{12}\0", "\u{1a}\0", "2\u{3}\n\u{1}a", "B\u{3}\n\u{1}a"];
     bootstrap: bootstrap::check_bootstrap_file_round_trip, ["\"SECRET\"", "null", "[", "]", "{}", "\"pipe\":", "\"crl\":1,", "65536"];
     opening: frames::check_first_frame_decoder, ["\u{1}\u{1}\0", "\u{1}\u{2}\0", "\0\u{1}", "\u{3}", "\u{1c}"];
     tls_records: tls_records::check_tls_records_against_rustls, ["\0\u{10}\0", "\u{3}\u{1}\0", "\u{5}\u{2}\0", "\u{6}\0\0", "\u{9}\u{2}\0", "\n\0\u{7}", "\r\0\0"];

@@ -12,7 +12,7 @@ use std::{
     future::pending,
     io,
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -32,7 +32,8 @@ use tonic::{Request, transport::Channel};
 
 use super::{servers, state::State};
 use crate::{
-    config::{Servers, Subject},
+    config::{Servers, Source, Subject},
+    error::Error,
     state_file::StateFile,
 };
 
@@ -140,7 +141,9 @@ impl<'a> Saver<'a> {
     async fn wait_until_written(&self) {
         let (wanted, mut written) = (self.content.borrow().restrictions, self.written.subscribe());
         if self.config.state_file.is_some() && !self.state.replaced.is_cancelled() {
-            drop(timeout(MAX_UPDATE_DELAY, written.wait_for(|it| *it >= wanted)).await);
+            let is_late =
+                timeout(MAX_UPDATE_DELAY, written.wait_for(|it| *it >= wanted)).await.is_err();
+            self.state.is_file_outdated.fetch_or(is_late, Relaxed);
         }
     }
 
@@ -173,6 +176,11 @@ impl<'a> Saver<'a> {
                 result.as_ref().err().map(|error| format!("{}: {error}", file.path().display())),
             );
             (lock, is_failing) = (held, result.is_err());
+            if is_failing || lock.is_none() {
+                self.state.is_file_outdated.store(true, Relaxed);
+            } else if content.borrow().restrictions == restrictions {
+                self.state.is_file_outdated.store(false, Relaxed);
+            }
             self.written.send_replace(restrictions);
             if !is_deferred {
                 size = result.unwrap_or(0);
@@ -249,6 +257,30 @@ impl<'a> Saver<'a> {
             }
             sent = current;
             issued.changed().await.ok()?;
+        }
+    }
+}
+
+/// The state file of a running proxy.
+pub(crate) struct OpenFile(StateFile, Arc<State>);
+
+impl OpenFile {
+    pub(crate) fn open(source: &Source, state: &Arc<State>) -> Result<Option<Self>, Error> {
+        let Source::Servers(Servers { state_file: Some(file), .. }) = source else {
+            return Ok(None);
+        };
+        file.open().map_err(|source| Error::StateFile { path: file.path().to_owned(), source })?;
+        Ok(Some(Self(file.clone(), Arc::clone(state))))
+    }
+
+    /// Records a clean stop, unless a new process has taken over.
+    pub(crate) fn close(self) {
+        let Self(file, state) = self;
+        if !state.replaced.is_cancelled()
+            && !state.is_file_outdated.load(Relaxed)
+            && let Err(error) = file.close()
+        {
+            tracing::warn!(%error, path = ?file.path(), "the saved state will not survive a reboot");
         }
     }
 }

@@ -70,6 +70,8 @@ pub(crate) struct State {
     pub(crate) upstreams_error: watch::Sender<Option<String>>,
     /// The error of the last write of the saved state, if it failed.
     pub(crate) save_error: watch::Sender<Option<String>>,
+    /// Whether the proxy has applied an update that its state file may undo.
+    pub(crate) is_file_outdated: AtomicBool,
     /// The error of the last request to the servers, if it failed.
     pub(crate) server_failure: watch::Sender<Option<String>>,
     /// Whether the sidecar has ever been ready.
@@ -143,6 +145,7 @@ impl State {
             upstreams_error: watch::Sender::default(),
             save_error: watch::Sender::default(),
             server_failure: watch::Sender::default(),
+            is_file_outdated: AtomicBool::default(),
             was_ready: AtomicBool::default(),
             is_shutting_down: AtomicBool::default(),
             drained: CancellationToken::new(),
