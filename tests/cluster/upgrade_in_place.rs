@@ -121,6 +121,34 @@ fn upgrade_under_load_keeps_calls_checks_and_locks() {
     assert!(!has_exited(&child), "{}", client.process("lock").log());
 }
 
+#[test]
+fn blocking_queries_get_the_current_data_at_an_upgrade() {
+    let network = Network::new();
+    let mut hosts = [1, 2].map(|host| Host::new(start_agent(&network, host)));
+    wait_for("a key", || put(&hosts[1].machine, "/v1/kv/held", &json!(true)));
+    let paths = [
+        ("kv", "kv/held?consistent&"),
+        ("health", "health/service/consul?"),
+        ("cached", "catalog/services?cached&"),
+    ];
+    for host in hosts.iter_mut().rev() {
+        for (name, path) in paths {
+            let url = format!("http://127.0.0.1:8500/v1/{path}index=999999");
+            host.spawn(name, &format!("curl --noproxy '*' -sv -o /dev/null '{url}'"));
+            host.wait_for_output(&format!("grep -c '^> GET' {name}.log"), "1");
+        }
+        host.machine.upgrade();
+        for (name, _) in paths {
+            host.wait_for_output(&format!("grep -c '^< HTTP' {name}.log"), "1");
+            host.assert_output(
+                &format!("grep -o '^< HTTP/1.1 ...' {name}.log"),
+                "< HTTP/1.1 200",
+                1,
+            );
+        }
+    }
+}
+
 fn assert_upgrade_fails(machine: &Machine, message: &str) {
     let start = machine.log().len();
     machine.signal(Signal::SIGUSR2);

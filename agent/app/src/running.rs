@@ -155,6 +155,7 @@ impl Running {
     }
 
     async fn stop_for_upgrade_inner(self) -> AgentTokens {
+        self.agent.upgrading.cancel();
         drop(self.requests);
         if let Some(server) = self.agent.server() {
             server.transfer_leadership().await;

@@ -251,6 +251,7 @@ impl Running {
             tls,
             kubernetes,
             leaving: tasks.shutdown().child_token(),
+            upgrading: <_>::default(),
             calls: TaskTracker::new(),
             requests,
             reloaded: watch::Sender::default(),

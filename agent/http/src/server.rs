@@ -108,6 +108,8 @@ const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 256 << 10;
 /// Time for in-flight requests to finish after shutdown starts.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+/// Time for a blocking query to read the current data before an upgrade.
+const LAST_READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a new connection to send its first bytes after shutdown starts. Clients do not retry a
 /// request that fails on a new connection.
 const FIRST_BYTES_GRACE: Duration = Duration::from_millis(250);
@@ -526,6 +528,7 @@ impl Server {
     /// Dispatches a request. Blocking queries are aborted at shutdown.
     async fn handle(&self, found: RouteMatch, request: Request) -> Response {
         let blocks = request.has("index") || request.has("hash");
+        let copy = (blocks && request.method() == Method::GET).then(|| request.clone());
         // Pinned in place, because `select!` would otherwise store the future twice.
         let handling = pin!(handle_request(&self.agent, found, request));
         tokio::select! {
@@ -533,9 +536,18 @@ impl Server {
             biased;
             response = handling => response,
             () = self.shutdown.cancelled(), if blocks => {
-                HttpError::Server(ServerError::ShuttingDown).into_response()
+                let current = Box::pin(self.read_before_upgrade(copy)).await;
+                current.unwrap_or_else(|| HttpError::Server(ServerError::ShuttingDown).into_response())
             }
         }
+    }
+
+    /// Ends a blocking query as its timeout would. Many clients give up a lock after one error.
+    async fn read_before_upgrade(&self, request: Option<Request>) -> Option<Response> {
+        let mut request = request.filter(|_| self.agent.upgrading.is_cancelled())?;
+        request.unblock();
+        let found = find(&self.agent, self.routes, request.path());
+        timeout(LAST_READ_TIMEOUT, handle_request(&self.agent, found, request)).await.ok()
     }
 }
 

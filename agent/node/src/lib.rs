@@ -88,6 +88,8 @@ pub struct Agent {
     pub kubernetes: Option<Arc<Kubernetes>>,
     /// Cancelled when this agent starts to leave or stop, so that callers switch to other servers.
     pub leaving: CancellationToken,
+    /// Cancelled before this agent stops for an upgrade in place.
+    pub upgrading: CancellationToken,
     /// In-flight calls from other agents. They are drained before the agent leaves.
     pub calls: TaskTracker,
     pub requests: mpsc::Sender<Request>,

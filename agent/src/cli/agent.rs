@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 use super::container::Environment;
 use flags::Flags;
 use signals::Signals;
-use upgrade::Upgrade;
+use upgrade::{Startup, Upgrade};
 
 /// Maximum time to wait for pending log lines before printing to stdout.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -62,7 +62,7 @@ Examples:
             return Ok(ExitCode::SUCCESS);
         }
         let signals = Signals::listen()?;
-        let mut upgrade = Upgrade::receive()?;
+        let mut upgrade = Startup(Upgrade::receive()?);
         let startup = signals::abort_slow_startup_on_signal()?;
         // COMPAT: scripts wait for this line and for the last line of the banner.
         println!("==> Starting Consul agent...");
@@ -70,23 +70,21 @@ Examples:
             Ok(config) => config,
             Err(error) => {
                 println!("==> {}", chain(error.as_ref()));
-                upgrade.roll_back();
                 return Ok(ExitCode::FAILURE);
             }
         };
-        let log = log::start(&config.log).inspect_err(|_| upgrade.roll_back())?;
-        let starting = Running::resume(config, ROUTES, &mut upgrade.handover);
+        let log = log::start(&config.log)?;
+        let starting = Running::resume(config, ROUTES, &mut upgrade.0.handover);
         let started = systemd::wait_for(starting).await;
         let running = match started {
             Ok(running) => running,
             Err(error) => {
                 log.flush(FLUSH_TIMEOUT);
                 println!("==> {}", chain(&error));
-                upgrade.roll_back();
                 return Ok(ExitCode::FAILURE);
             }
         };
-        drop(upgrade);
+        upgrade.complete();
         startup.end().await;
         log.flush(FLUSH_TIMEOUT);
         print_banner(running.agent());

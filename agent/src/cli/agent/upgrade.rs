@@ -62,6 +62,21 @@ pub(super) struct Upgrade {
     checked: Option<FileVersion>,
 }
 
+/// Returns to the old binary unless the start completes. This also covers a panic.
+pub(super) struct Startup(pub(super) Upgrade);
+
+impl Startup {
+    pub(super) fn complete(mut self) {
+        self.0.old_binary = None;
+    }
+}
+
+impl Drop for Startup {
+    fn drop(&mut self) {
+        self.0.roll_back();
+    }
+}
+
 /// The inode and the change time of a file.
 #[derive(PartialEq, Eq)]
 pub(super) struct FileVersion(u64, i64, i64);
@@ -140,7 +155,7 @@ impl Upgrade {
     }
 
     /// Executes the old binary. Returns only if there is none, or if that fails.
-    pub(super) fn roll_back(&self) {
+    fn roll_back(&self) {
         let Some(binary) = &self.old_binary else { return };
         println!("==> Upgrade failed; returning to the old binary");
         let path = format!("/proc/self/fd/{}", binary.as_raw_fd());
