@@ -9,6 +9,7 @@ mod entries;
 mod member;
 mod outage;
 mod promotion;
+mod rebuild;
 mod sidecars;
 mod tokens;
 mod upstreams;

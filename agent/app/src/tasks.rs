@@ -193,6 +193,13 @@ impl BackgroundTasks {
     pub(super) fn start_mesh_tasks(&self, role: &ServerRole) {
         let agent = &self.agent;
         let config = agent.config.load_full();
+        let parts = (role.rebuild.clone(), role.server.clone(), agent.forwarder.clone());
+        let is_primary = !config.is_secondary_server();
+        // Safe to restart after a panic: the task asks all secondaries again.
+        self.tasks.restart_until_shutdown("rebuild.secondaries", move || {
+            let (monitor, server, forwarder) = parts.clone();
+            async move { monitor.watch_secondaries(&server, &forwarder, is_primary).await }
+        });
         if let Some(kubernetes) = agent.kubernetes.clone() {
             let parts =
                 (role.rebuild.clone(), role.server.clone(), role.authority.clone(), config.clone());

@@ -276,10 +276,23 @@ impl ProbedServer {
     /// Returns a new description, which includes every write that the datacenter has acknowledged.
     /// It has the epochs of `copied`, which are an index of config entries and one of ACL data.
     pub async fn describe(&self, copied: [u64; 2]) -> Result<v1::Description, Status> {
-        let (mut client, protocol_version) = (self.client(), PROTOCOL_VERSION);
         let [copied_entries_index, copied_acl_index] = copied;
-        let request =
-            v1::DescribeRequest { protocol_version, copied_entries_index, copied_acl_index };
+        self.send_describe(v1::DescribeRequest {
+            copied_entries_index,
+            copied_acl_index,
+            ..<_>::default()
+        })
+        .await
+    }
+
+    pub async fn describe_custom_resources(&self) -> Result<v1::Description, Status> {
+        self.send_describe(v1::DescribeRequest { with_custom_resources: true, ..<_>::default() })
+            .await
+    }
+
+    async fn send_describe(&self, request: v1::DescribeRequest) -> Result<v1::Description, Status> {
+        let request = v1::DescribeRequest { protocol_version: PROTOCOL_VERSION, ..request };
+        let mut client = self.client();
         let reply = timeout(PROBE_TIMEOUT, client.describe(request));
         let reply = reply.await.unwrap_or_else(|_| Err(Status::unavailable("no response in time")));
         reply.map(tonic::Response::into_inner).inspect_err(|status| {

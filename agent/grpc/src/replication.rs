@@ -15,6 +15,7 @@ use lictor_api::{
 };
 use lictor_cluster::acl;
 use lictor_core::state::{ConfigEntries, State, Topic, WatchSet, acl::SecretHash, view::View};
+use lictor_mesh::rebuild::Awaited;
 use lictor_node::Agent;
 use lictor_runtime::{
     accept::{ConnectionLimiter, Slot},
@@ -22,6 +23,7 @@ use lictor_runtime::{
 };
 use lictor_server::{
     Server,
+    rebuild::secondaries,
     replication::{entries::HEARTBEAT_INTERVAL, wire},
 };
 use lictor_transport::{listener::Caller, tls::Role};
@@ -63,8 +65,13 @@ impl Replication {
                 return Err(Status::failed_precondition("the cluster has no ID yet"));
             }
             let (config, followed) =
-                (self.agent.config.load(), state.replication.followed_datacenter());
+                (self.agent.config.load_full(), state.replication.followed_datacenter());
+            let custom_resources = match request.get_ref().with_custom_resources {
+                true => pool::run(|| secondaries::describe_own(&state, &config.datacenter)).await,
+                false => None,
+            };
             Ok(Response::new(v1::Description {
+                custom_resources,
                 datacenter: config.datacenter.clone(),
                 primary_datacenter: config.primary_datacenter.clone(),
                 followed_datacenter: followed.unwrap_or_default().to_owned(),
@@ -263,7 +270,10 @@ impl EntryStream {
             Err(_) => current_state(&self.agent, &self.server, Consistency::Default).await?,
         };
         authorize(&self.agent, &state, &self.token)?;
-        if let Some(cluster) = self.agent.awaited_cluster(&state, &mut WatchSet::default()) {
+        // A secondary needs this stream for its own rebuild.
+        if let Some(Awaited::Cluster(cluster)) =
+            self.agent.awaited_source(&state, &mut WatchSet::default())
+        {
             return Err(Status::unavailable(format!(
                 "the operator of cluster {cluster} has not rebuilt the primary's restored state yet"
             )));

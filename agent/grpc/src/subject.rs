@@ -103,7 +103,7 @@ impl Target {
         topics: &mut WatchSet,
     ) -> bool {
         let Self::Pod { identity, pod, registration, .. } = self else {
-            return agent.awaited_cluster(state, topics).is_some();
+            return agent.awaited_source(state, topics).is_some();
         };
         rebuild::holds_pod(state, topics, registration)
             || PodRegistrations::new(identity, pod).awaits_rebuild(state, topics)

@@ -33,7 +33,7 @@ const MAX_STREAM_AGE: Duration = Duration::from_secs(60);
 /// pod is unknown, so any operator's heartbeat counts.
 pub(super) fn is_state_complete(state: &State) -> bool {
     rebuild::clusters(state).into_values().any(|it| it == RebuildState::Synced)
-        && rebuild::awaited_cluster(state, &mut WatchSet::default()).is_none()
+        && rebuild::awaited_source(state, &mut WatchSet::default()).is_none()
 }
 
 /// Returns a stream with one configuration. The stream ends when that configuration is outdated,

@@ -20,6 +20,15 @@ use lictor_api::{
 };
 use lictor_core::state::{State, Topic, WatchSet, catalog::fold};
 
+/// The source of rules that the state may lack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Awaited<'a> {
+    /// A Kubernetes cluster of this datacenter.
+    Cluster(&'a str),
+    /// A secondary datacenter with Kubernetes clusters. Local clusters are awaited first.
+    Secondary(&'a str),
+}
+
 pub fn position(state: &State) -> StatePosition {
     StatePosition {
         cluster_id: state.cluster.id.to_string(),
@@ -39,24 +48,33 @@ pub fn clusters(state: &State) -> BTreeMap<String, RebuildState> {
     state.heartbeats().map(|it| (it.cluster.to_owned(), cluster_state(state, it.check))).collect()
 }
 
-/// Returns a cluster for which all proxies must wait. `topics` then watches for its progress.
-pub fn awaited_cluster<'a>(state: &'a State, topics: &mut WatchSet) -> Option<&'a str> {
+/// Returns a source for which all proxies must wait. `topics` then watches for its progress.
+pub fn awaited_source<'a>(state: &'a State, topics: &mut WatchSet) -> Option<Awaited<'a>> {
     find_awaited(state, topics, None)
 }
 
-/// Like [`awaited_cluster`], but a pod also waits for the first sync of its own cluster.
+/// Like [`awaited_source`], but a pod also waits for the first sync of its own cluster.
 pub fn holds_pod(state: &State, topics: &mut WatchSet, registration: &NodeService) -> bool {
     find_awaited(state, topics, registration.meta.get(META_K8S_CLUSTER).map(String::as_str))
         .is_some()
 }
 
-fn find_awaited<'a>(state: &'a State, topics: &mut WatchSet, own: Option<&str>) -> Option<&'a str> {
+fn find_awaited<'a>(
+    state: &'a State,
+    topics: &mut WatchSet,
+    own: Option<&str>,
+) -> Option<Awaited<'a>> {
     let awaited = state.heartbeats().find(|it| match cluster_state(state, it.check) {
         RebuildState::Synced => false,
         other => other.holds_all_proxies() || own == Some(it.cluster),
-    })?;
-    topics.add(Topic::Node(fold(&awaited.node.name)));
-    Some(awaited.cluster)
+    });
+    if let Some(heartbeat) = awaited {
+        topics.add(Topic::Node(fold(&heartbeat.node.name)));
+        return Some(Awaited::Cluster(heartbeat.cluster));
+    }
+    let secondary = state.cluster.awaited_secondaries.first()?;
+    topics.add(Topic::Replication);
+    Some(Awaited::Secondary(secondary))
 }
 
 /// Returns the notes of an expired check. Without a note, the expiry of a restored heartbeat would

@@ -6,7 +6,9 @@ use lictor_api::{
     pod::PodId,
     types::{
         catalog::ServiceKind,
-        config_entry::{JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS},
+        config_entry::{
+            ConfigEntry, JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
+        },
         security_records::SecurityRecords,
     },
 };
@@ -34,11 +36,28 @@ pub fn collect(state: &State, datacenter: &str, cluster: Option<&str>) -> Securi
         }
     }
     if state.replication.followed_datacenter().is_none() {
-        let entries = SAVED_KINDS.iter().flat_map(|kind| state.config_entries.list(kind));
-        let remote = entries.filter(|it| it.operator().is_some_and(|(of, _)| of != datacenter));
-        records.remote_entries = remote.map(|entry| entry.to_written_form()).collect();
-        records.remote_entries.iter_mut().for_each(|entry| entry.set_indexes(0, 0));
+        records.remote_entries = operator_entries(state, |of| of != datacenter).collect();
         records.version = records.remote_entries.first().map(|_| state.entries_version());
     }
     records
+}
+
+/// Returns a hash of the restricting entries that the operators of `datacenter` have written.
+pub fn digest(state: &State, datacenter: &str) -> u64 {
+    operator_entries(state, |of| of == datacenter).fold(0, |hash, entry| {
+        lictor_rules::stable_hash(serde_json::json!(entry).to_string().as_bytes(), hash)
+    })
+}
+
+/// Returns the entries as the operators of the selected datacenters have written them.
+fn operator_entries(
+    state: &State,
+    is_selected: impl Fn(&str) -> bool,
+) -> impl Iterator<Item = ConfigEntry> {
+    let entries = SAVED_KINDS.iter().flat_map(|kind| state.config_entries.list(kind));
+    entries.filter(move |it| it.operator().is_some_and(|(of, _)| is_selected(of))).map(|entry| {
+        let mut entry = entry.to_written_form();
+        entry.set_indexes(0, 0);
+        entry
+    })
 }

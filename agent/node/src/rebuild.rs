@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lictor_core::state::{State, WatchSet};
+use lictor_mesh::rebuild::Awaited;
 use lictor_server::rebuild::StartupCheck;
 use tokio::time::timeout;
 
@@ -19,6 +20,8 @@ pub enum IncompleteState {
          persists, run lictor doctor"
     )]
     Rebuilding(String),
+    #[error("the servers have lost custom resources of datacenter {0}; run lictor doctor")]
+    LostResources(String),
     #[error(
         "Kubernetes has not confirmed the data of this server since its start; if this \
          persists, run lictor doctor"
@@ -27,19 +30,26 @@ pub enum IncompleteState {
 }
 
 impl Agent {
-    /// Returns a cluster for which all proxies must wait. `topics` then watches for its progress.
-    pub fn awaited_cluster<'a>(&self, state: &'a State, topics: &mut WatchSet) -> Option<&'a str> {
-        self.role.as_ref()?.rebuild.awaited_cluster(state, topics)
+    /// Returns a source for which all proxies must wait. `topics` then watches for its progress.
+    pub fn awaited_source<'a>(
+        &self,
+        state: &'a State,
+        topics: &mut WatchSet,
+    ) -> Option<Awaited<'a>> {
+        self.role.as_ref()?.rebuild.awaited_source(state, topics)
     }
 
     pub fn require_rebuilt(&self, state: &State) -> Result<(), IncompleteState> {
-        let awaited = self.awaited_cluster(state, &mut WatchSet::default());
-        awaited.map_or(Ok(()), |cluster| Err(IncompleteState::Rebuilding(cluster.to_owned())))
+        match self.awaited_source(state, &mut WatchSet::default()) {
+            None => Ok(()),
+            Some(Awaited::Cluster(name)) => Err(IncompleteState::Rebuilding(name.to_owned())),
+            Some(Awaited::Secondary(name)) => Err(IncompleteState::LostResources(name.to_owned())),
+        }
     }
 
     pub async fn wait_until_rebuilt(&self) {
         let is_rebuilt = |state: &State, topics: &mut WatchSet| {
-            self.awaited_cluster(state, topics).is_none().then_some(())
+            self.awaited_source(state, topics).is_none().then_some(())
         };
         self.store.wait_for(is_rebuilt).await;
     }

@@ -2,6 +2,7 @@
 
 mod ca_backup;
 mod checkpoint;
+pub mod secondaries;
 mod startup;
 
 use std::{
@@ -13,9 +14,10 @@ use arc_swap::ArcSwapOption;
 use lictor_api::types::rebuild::RebuildRisk;
 use lictor_auth::kubernetes::Kubernetes;
 use lictor_core::state::{State, WatchSet};
-use lictor_mesh::rebuild;
+use lictor_mesh::rebuild::{self, Awaited};
 use tokio::sync::watch;
 
+pub(crate) use self::checkpoint::has_record_of_pods;
 use crate::{Server, ca::MeshCa};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,6 +37,7 @@ pub enum StartupCheck {
 #[derive(Debug)]
 pub struct RebuildMonitor {
     startup: watch::Sender<StartupCheck>,
+    has_asked_secondaries: watch::Sender<bool>,
     /// The index of a state that awaits no cluster. Thousands of streams ask about the same state.
     complete_index: AtomicU64,
     checkpoint_risk: ArcSwapOption<RebuildRisk>,
@@ -48,25 +51,36 @@ impl Server {
 }
 
 impl RebuildMonitor {
-    /// With `has_kubernetes`, the caller must start [`Self::run`].
+    /// The caller must start [`Self::watch_secondaries`], and with `has_kubernetes` also [`Self::run`].
     pub fn new(server: &Server, has_kubernetes: bool) -> Self {
         if !has_kubernetes {
             server.startup_check.send_replace(StartupCheck::Done);
         }
-        let (complete_index, checkpoint_risk, ca_risk) = Default::default();
-        Self { startup: server.startup_check.clone(), complete_index, checkpoint_risk, ca_risk }
+        let (has_asked_secondaries, complete_index, checkpoint_risk, ca_risk) = Default::default();
+        Self {
+            startup: server.startup_check.clone(),
+            has_asked_secondaries,
+            complete_index,
+            checkpoint_risk,
+            ca_risk,
+        }
     }
 
     pub async fn wait_for(&self, progress: StartupCheck) {
         drop(self.startup.subscribe().wait_for(|now| *now >= progress).await);
+        drop(self.has_asked_secondaries.subscribe().wait_for(|it| *it).await);
     }
 
-    /// See [`rebuild::awaited_cluster`].
-    pub fn awaited_cluster<'a>(&self, state: &'a State, topics: &mut WatchSet) -> Option<&'a str> {
+    /// See [`rebuild::awaited_source`].
+    pub fn awaited_source<'a>(
+        &self,
+        state: &'a State,
+        topics: &mut WatchSet,
+    ) -> Option<Awaited<'a>> {
         if self.complete_index.load(Ordering::Relaxed) == state.index {
             return None;
         }
-        let awaited = rebuild::awaited_cluster(state, topics);
+        let awaited = rebuild::awaited_source(state, topics);
         if awaited.is_none() {
             self.complete_index.store(state.index, Ordering::Relaxed);
         }

@@ -56,6 +56,8 @@ rules:
   {{- with include "lictor.caBackupSecret" . }}
   # Keep a copy of the mesh CA.
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ . }}], verbs: [get, patch]}
+  # The copy is safe to use only with the revocations of deleted pods.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-security-records], verbs: [get]}
   {{- end }}
   {{- if not $elsewhere }}
   # A terminating server detects a scale-down. A single server has this rule too, because a rollback to one server

@@ -55,6 +55,9 @@ pub struct RebuildStatus {
     pub position: Option<StatePosition>,
     /// The Kubernetes clusters that have a heartbeat check, by name.
     pub clusters: BTreeMap<String, RebuildState>,
+    /// The secondary datacenters with custom resources that the servers have lost. All proxies wait.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub awaited_secondaries: BTreeSet<String>,
     /// Needs `operator:read`.
     pub risks: Vec<RebuildRisk>,
 }

@@ -13,6 +13,9 @@ use crate::pod::PodId;
 /// clusters. The parameter `version` has an [`EntriesVersion`] as JSON.
 pub const SECURITY_RECORDS_PATH: &str = "/v1/internal/security-records";
 pub const SECURITY_RECORDS_CONFIG_MAP: &str = "lictor-security-records";
+pub const RECORDS_KEY: &str = "records.json";
+/// An administrator sets this key to `true`, so that one rebuild continues with incomplete records.
+pub const ACCEPT_LOSS_KEY: &str = "accept-loss";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

@@ -2,6 +2,7 @@
 
 use lictor_api::types::{
     rebuild::{CHECKPOINT_CONFIG_MAP, RebuildRisk, RebuildState, RebuildStatus, heartbeat_node},
+    replication::FOLLOW_COMMAND,
     security_records::SECURITY_RECORDS_CONFIG_MAP,
 };
 
@@ -16,14 +17,26 @@ pub(super) fn findings(status: &Evidence<RebuildStatus>, has_operator: bool) -> 
         Ok(None) => return Vec::new(),
         Err(missing) => return vec![Finding::unknown(SUBJECT, missing)],
     };
-    let RebuildStatus { clusters, risks, .. } = &status.value;
+    let RebuildStatus { clusters, risks, awaited_secondaries, .. } = &status.value;
     let mut findings = Vec::from_iter(risks.iter().map(risk_finding));
     if has_operator && !status.is_filtered && clusters.is_empty() {
         let text = "the operator has not synced these servers, so they may lack its intentions";
         findings.push(Finding::new(Verdict::Broken, SUBJECT, text, CHECK_OPERATOR));
     }
     findings.extend(clusters.iter().filter_map(|(cluster, state)| cluster_finding(cluster, state)));
+    findings.extend(awaited_secondaries.iter().map(|name| secondary_finding(name)));
     findings
+}
+
+fn secondary_finding(datacenter: &str) -> Finding {
+    let text = format!(
+        "all proxies wait for datacenter {datacenter}: the servers have lost changes to its custom resources"
+    );
+    let fix = format!(
+        "restore the newest snapshot, run `{FOLLOW_COMMAND}` in {datacenter}, and check that its \
+         operator runs; see docs/kubernetes/rebuild.md#several-clusters-and-datacenters"
+    );
+    Finding::new(Verdict::Broken, SUBJECT, text, fix)
 }
 
 fn cluster_finding(cluster: &str, state: &RebuildState) -> Option<Finding> {

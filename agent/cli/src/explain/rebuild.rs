@@ -17,6 +17,9 @@ pub(super) async fn fetch_rebuild_wait(client: &Client) -> Option<String> {
             "the servers are rebuilding their state from Kubernetes cluster {cluster}"
         ));
     }
+    if let Some(datacenter) = status.awaited_secondaries.first() {
+        return Some(format!("the servers have lost custom resources of datacenter {datacenter}"));
+    }
     let mut risks = status.risks.iter();
     risks
         .any(|it| {

@@ -4,7 +4,7 @@
 //! INVARIANT: only [`ReplicationCommand::Follow`] replaces a cluster's own entries or accepts
 //! another primary. An administrator has reviewed that command.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use lictor_api::types::replication::HeldBackEntry;
 use serde::{Deserialize, Serialize};
@@ -38,12 +38,15 @@ pub enum ReplicationCommand {
     BeginEpoch { id: u64 },
     /// Add or remove a known datacenter.
     SetDatacenter { name: String, is_known: bool },
+    /// Begin or end the wait for the custom resources of a secondary.
+    AwaitSecondary { name: String, is_awaited: bool },
 }
 
 impl ReplicationCommand {
     pub(super) fn feature_level(&self) -> u32 {
         match self {
             Self::SetDatacenter { .. } => KNOWN_DATACENTERS_LEVEL,
+            Self::AwaitSecondary { .. } => REBUILD_LEVEL,
             _ => REPLICATION_LEVEL,
         }
     }
@@ -81,12 +84,17 @@ pub(super) fn apply(
             return Response::Applied(true);
         }
         ReplicationCommand::SetDatacenter { name, is_known } => {
-            let known = Arc::make_mut(&mut state.cluster.known_datacenters);
-            return Response::Applied(if is_known {
-                known.insert(name)
-            } else {
-                known.remove(&name)
-            });
+            if !is_known {
+                Arc::make_mut(&mut state.cluster.awaited_secondaries).remove(&name);
+            }
+            return set_member(&mut state.cluster.known_datacenters, name, is_known);
+        }
+        ReplicationCommand::AwaitSecondary { name, is_awaited } => {
+            // The removal of a known datacenter is the way to end a wait for a lost one.
+            if is_awaited {
+                Arc::make_mut(&mut state.cluster.known_datacenters).insert(name.clone());
+            }
+            return set_member(&mut state.cluster.awaited_secondaries, name, is_awaited);
         }
         ReplicationCommand::RecordAcls { primary, position, has_tokens } => {
             // Otherwise anyone could bootstrap a management token after a promotion.
@@ -132,6 +140,11 @@ pub(super) fn apply(
     Response::Applied(true)
 }
 
+fn set_member(names: &mut Arc<BTreeSet<String>>, name: String, is_member: bool) -> Response {
+    let names = Arc::make_mut(names);
+    Response::Applied(if is_member { names.insert(name) } else { names.remove(&name) })
+}
+
 fn is_applicable(state: &State, command: &ReplicationCommand) -> bool {
     let replication = &state.replication;
     let follows = matches!(replication.mode, ReplicationMode::New | ReplicationMode::Following);
@@ -148,7 +161,9 @@ fn is_applicable(state: &State, command: &ReplicationCommand) -> bool {
         ReplicationCommand::RecordAcls { primary, .. } => is_accepted(primary),
         ReplicationCommand::Halt { revision } => *revision == current,
         ReplicationCommand::Detach => follows,
-        ReplicationCommand::BeginEpoch { .. } | ReplicationCommand::SetDatacenter { .. } => true,
+        ReplicationCommand::BeginEpoch { .. }
+        | ReplicationCommand::SetDatacenter { .. }
+        | ReplicationCommand::AwaitSecondary { .. } => true,
     }
 }
 

@@ -22,6 +22,9 @@ pub struct Cluster {
     /// The other datacenters that have joined, and that no operator has removed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub known_datacenters: Arc<BTreeSet<String>>,
+    /// The secondaries with custom resources that this primary has lost. All proxies wait for them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub awaited_secondaries: Arc<BTreeSet<String>>,
 }
 
 /// The changes to config entries and ACL data under one leader.

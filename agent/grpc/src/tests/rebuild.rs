@@ -5,9 +5,12 @@ use http::StatusCode;
 use lictor_api::{
     contract::ROOTS_KEY,
     mesh::AUTHORIZATION,
-    types::rebuild::{
-        CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, INSTALLING_NOTE, RebuildRisk, RebuildState,
-        synced_note,
+    types::{
+        rebuild::{
+            CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, INSTALLING_NOTE, RebuildRisk, RebuildState,
+            synced_note,
+        },
+        security_records::{ACCEPT_LOSS_KEY, RECORDS_KEY, SECURITY_RECORDS_CONFIG_MAP},
     },
 };
 use lictor_core::state::{CertificateAuthority, heartbeat::placeholder};
@@ -168,6 +171,7 @@ async fn empty_server_recovers_the_ca_only_from_a_current_backup() {
     let rotated = saved_ca(&server, &outdated).await;
     server.shutdown().await;
 
+    set_object(SECURITY_RECORDS_CONFIG_MAP, json!({"data": {RECORDS_KEY: "{}"}}));
     for (backup, is_recovered) in [(object(BACKUP), true), (outdated, false)] {
         set_object(BACKUP, backup);
         // An upgrade of the chart writes `externalServers.caCert` again.
@@ -197,5 +201,21 @@ async fn damaged_backup_is_kept_and_stops_a_new_ca() {
     let monitor = server.agent().role.as_ref().unwrap().rebuild.clone();
     wait_until(|| matches!(monitor.risks()[..], [RebuildRisk::UnusableCaBackup { .. }])).await;
     assert_eq!(object(BACKUP), damaged);
+    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn backup_without_revocations_waits_until_their_loss_is_accepted() {
+    let server = start_server().await;
+    let saved = saved_ca(&server, &Value::Null).await;
+    server.shutdown().await;
+
+    let server = start_server().await;
+    let authority = server.agent().authority().unwrap();
+    let error = authority.initialize_ca(&<_>::default()).await.unwrap_err().to_string();
+    assert!(error.contains("would trust deleted pods"), "{error}");
+    set_object(SECURITY_RECORDS_CONFIG_MAP, json!({"data": {ACCEPT_LOSS_KEY: "true"}}));
+    wait_until(|| server.agent().store.snapshot().ca.is_some()).await;
+    assert_eq!(authority.current_ca().await.unwrap().bundle_pem(), saved.bundle_pem());
     server.shutdown().await;
 }

@@ -30,7 +30,13 @@ pub(super) async fn status(cx: Context, _: Request) -> Result<Response, HttpErro
     let role =
         cx.agent.role.as_ref().filter(|_| cx.authorize(&Access::Operator { write: false }).is_ok());
     let risks = role.map(|role| role.rebuild.risks()).unwrap_or_default();
-    let status = RebuildStatus { position, risks, clusters: clusters.into_iter().collect() };
+    let awaited_secondaries = (*state.cluster.awaited_secondaries).clone();
+    let status = RebuildStatus {
+        position,
+        awaited_secondaries,
+        risks,
+        clusters: clusters.into_iter().collect(),
+    };
     Ok(Response::json(&status)?.filtered(filtered))
 }
 

@@ -5,7 +5,10 @@
 
 use std::sync::Arc;
 
-use lictor_api::error::chain;
+use lictor_api::{
+    error::chain,
+    types::security_records::{ACCEPT_LOSS_KEY, SECURITY_RECORDS_CONFIG_MAP},
+};
 use lictor_auth::kubernetes::{Kubernetes, KubernetesError};
 use lictor_core::{
     feature_level::REBUILD_LEVEL,
@@ -17,6 +20,7 @@ use super::{
     CaError, MeshCa,
     publish::{ROOT_IDS_KEY, root_ids},
 };
+use crate::rebuild::has_record_of_pods;
 
 impl MeshCa {
     #[must_use]
@@ -82,6 +86,12 @@ impl MeshCa {
             return Ok(None);
         }
         self.decrypt_signing_key(&ca).map_err(|error| unusable(error.to_string()))?;
+        if !has_record_of_pods(kubernetes).await.map_err(failure(secret))? {
+            return Err(unusable(format!(
+                "it would trust deleted pods again; restore the ConfigMap \
+                 {SECURITY_RECORDS_CONFIG_MAP}, or set its key {ACCEPT_LOSS_KEY} to true"
+            )));
+        }
         Ok(Some(ca))
     }
 }

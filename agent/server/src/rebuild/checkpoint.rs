@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use lictor_api::types::rebuild::{
-    CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, LastCompleteState, RebuildRisk, RebuildState,
-    StatePosition,
+use lictor_api::types::{
+    rebuild::{
+        CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, LastCompleteState, RebuildRisk, RebuildState,
+        StatePosition,
+    },
+    security_records::{ACCEPT_LOSS_KEY, RECORDS_KEY, SECURITY_RECORDS_CONFIG_MAP},
 };
 use lictor_auth::kubernetes::{Kubernetes, KubernetesError};
 use lictor_core::state::WatchSet;
@@ -21,7 +24,7 @@ impl RebuildMonitor {
             let state = server.store().snapshot();
             let is_synced =
                 rebuild::clusters(&state).values().any(|it| *it == RebuildState::Synced)
-                    && self.awaited_cluster(&state, &mut WatchSet::default()).is_none();
+                    && self.awaited_source(&state, &mut WatchSet::default()).is_none();
             // The operator does not save the checkpoint for a mere change of the index.
             is_synced.then(|| StatePosition { index: 0, ..rebuild::position(&state) })
         };
@@ -62,6 +65,14 @@ pub(super) async fn read_checkpoint(
 ) -> Result<LastCompleteState, KubernetesError> {
     let text = kubernetes.read_config_map(CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY).await?;
     Ok(text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+}
+
+/// Returns false if the operator would take a loss for a new installation, and revoke no pod.
+pub(crate) async fn has_record_of_pods(kubernetes: &Kubernetes) -> Result<bool, KubernetesError> {
+    let read = |key| kubernetes.read_config_map(SECURITY_RECORDS_CONFIG_MAP, key);
+    Ok(read_checkpoint(kubernetes).await?.position.is_some()
+        || read(RECORDS_KEY).await?.is_some()
+        || read(ACCEPT_LOSS_KEY).await?.is_some_and(|it| it == "true"))
 }
 
 #[cfg(test)]

@@ -18,7 +18,9 @@ use lictor_api::{
         claim::{ClaimChanges, EndedPod},
         config_entry::{ConfigEntry, SERVICE_INTENTIONS},
         rebuild::LastCompleteState,
-        security_records::{SECURITY_RECORDS_CONFIG_MAP as NAME, SecurityRecords},
+        security_records::{
+            ACCEPT_LOSS_KEY, RECORDS_KEY, SECURITY_RECORDS_CONFIG_MAP as NAME, SecurityRecords,
+        },
     },
 };
 use serde_json::json;
@@ -35,9 +37,6 @@ use crate::{
     servers::{Servers as _, ServersError, http::HttpServers},
 };
 
-const KEY: &str = "records.json";
-/// An administrator sets this key to `true`, so that one rebuild continues with incomplete records.
-const ACCEPT_KEY: &str = "accept-loss";
 /// Limits the load on etcd while pods change constantly.
 const SAVED_BYTES_PER_SECOND: u64 = 32 << 10;
 /// Keeps a request below the servers' size limit.
@@ -104,8 +103,8 @@ async fn try_restore(
     let saved =
         select_records(&data, last_read.borrow().as_ref(), is_needed.then_some(checkpoint))?;
     apply(&context.servers, &saved).await?;
-    if data.contains_key(ACCEPT_KEY) {
-        let patch = Patch::Merge(json!({"data": {ACCEPT_KEY: null}}));
+    if data.contains_key(ACCEPT_LOSS_KEY) {
+        let patch = Patch::Merge(json!({"data": {ACCEPT_LOSS_KEY: null}}));
         api(context).patch(NAME, &PatchParams::default(), &patch).await.map_err(Box::new)?;
     }
     Ok(())
@@ -117,9 +116,9 @@ fn select_records(
     last_read: Option<&String>,
     lost: Option<&LastCompleteState>,
 ) -> Result<SecurityRecords, Error> {
-    let text = last_read.or(data.get(KEY)).ok_or(Error::Missing);
+    let text = last_read.or(data.get(RECORDS_KEY)).ok_or(Error::Missing);
     let records = text.and_then(|text| Ok(serde_json::from_str(text)?));
-    if data.get(ACCEPT_KEY).is_some_and(|it| it == "true") {
+    if data.get(ACCEPT_LOSS_KEY).is_some_and(|it| it == "true") {
         tracing::warn!(
             config_map = NAME,
             "the loss of records was accepted; deleted pods may be trusted again"
@@ -201,7 +200,7 @@ pub(super) async fn keep_saved(
         if text == saved && Instant::now() < rewrite_at {
             continue;
         }
-        let patch = Patch::Merge(json!({"data": {KEY: text}}));
+        let patch = Patch::Merge(json!({"data": {RECORDS_KEY: text}}));
         let Err(error) = api(context).patch(NAME, &PatchParams::default(), &patch).await else {
             (saved, rewrite_at, last_error) =
                 (text, Instant::now() + REWRITE_INTERVAL, <_>::default());
@@ -255,8 +254,8 @@ mod tests {
             (Some("{}"), Some(&valid), Some(&outdated), [Some(1); 2]),
         ] {
             let found = ["false", "true"].map(|accept| {
-                let mut data = BTreeMap::from([(ACCEPT_KEY.to_owned(), accept.to_owned())]);
-                data.extend(stored.map(|text| (KEY.to_owned(), text.to_owned())));
+                let mut data = BTreeMap::from([(ACCEPT_LOSS_KEY.to_owned(), accept.to_owned())]);
+                data.extend(stored.map(|text| (RECORDS_KEY.to_owned(), text.to_owned())));
                 select_records(&data, last_read, lost).ok().map(|it| it.pods.len())
             });
             assert_eq!(found, expected, "{stored:?} {lost:?}");

@@ -66,6 +66,7 @@ variants! { replication, REPLICATION, ReplicationCommand:
     ReplicationCommand::Detach => "Replication.Detach",
     ReplicationCommand::BeginEpoch { .. } => "Replication.BeginEpoch",
     ReplicationCommand::SetDatacenter { .. } => "Replication.SetDatacenter",
+    ReplicationCommand::AwaitSecondary { .. } => "Replication.AwaitSecondary",
 }
 variants! { observed_calls, OBSERVED_CALLS, ObservedCallsCommand:
     ObservedCallsCommand::Record { .. } => "ObservedCalls.Record",
