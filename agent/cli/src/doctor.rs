@@ -111,16 +111,17 @@ Exit codes: 0 if nothing is broken, 1 if something is broken, 2 if a check could
             }
         };
         let has_unanswered = findings.iter().any(|it| it.subject == UNANSWERED);
-        let report = DiagnosisReport::new(findings, |verdict, text| {
-            match verdict {
-            Verdict::Ok if has_unanswered => "The checks pass, but some calls are either idle or hang. lictor top shows them as unknown.".to_owned(),
+        let report = DiagnosisReport::new(findings, |verdict, text| match verdict {
+            Verdict::Ok if has_unanswered => {
+                "The checks pass, but some calls are either idle or hang. lictor top lists them."
+                    .to_owned()
+            }
             Verdict::Ok => "No problems found.".to_owned(),
             Verdict::Warning => {
                 format!("The agent and the cluster work, but check this first: {text}")
             }
             Verdict::Unknown => format!("Some checks could not confirm health: {text}"),
             Verdict::Broken => format!("Broken: {text}"),
-        }
         });
         report.print(&self.format)
     }

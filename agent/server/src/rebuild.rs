@@ -42,6 +42,7 @@ pub struct RebuildMonitor {
     complete_index: AtomicU64,
     checkpoint_risk: ArcSwapOption<RebuildRisk>,
     ca_risk: ArcSwapOption<RebuildRisk>,
+    secondary_risk: ArcSwapOption<RebuildRisk>,
 }
 
 impl Server {
@@ -56,13 +57,15 @@ impl RebuildMonitor {
         if !has_kubernetes {
             server.startup_check.send_replace(StartupCheck::Done);
         }
-        let (has_asked_secondaries, complete_index, checkpoint_risk, ca_risk) = Default::default();
+        let (has_asked_secondaries, complete_index, checkpoint_risk, ca_risk, secondary_risk) =
+            Default::default();
         Self {
             startup: server.startup_check.clone(),
             has_asked_secondaries,
             complete_index,
             checkpoint_risk,
             ca_risk,
+            secondary_risk,
         }
     }
 
@@ -88,7 +91,8 @@ impl RebuildMonitor {
     }
 
     pub fn risks(&self) -> Vec<RebuildRisk> {
-        let risks = [&self.checkpoint_risk, &self.ca_risk].map(|it| it.load().as_deref().cloned());
+        let risks = [&self.checkpoint_risk, &self.ca_risk, &self.secondary_risk]
+            .map(|it| it.load().as_deref().cloned());
         risks.into_iter().flatten().collect()
     }
 

@@ -71,6 +71,7 @@ fn older_primary_decides_nothing_until_the_secondary_has_rebuilt() {
     primary.restart();
     assert_waits(&primary);
     primary.write(&intention("cache", "deny"));
+    primary.wait_for_logged_warning(&["only after the rebuild"]);
     secondary.wait_for_entries_of(&primary);
     sync(&secondary, "deny");
     primary.wait_for_status(DECISION, 200);

@@ -219,7 +219,7 @@ fn calls_without_a_timeout_are_reported_while_they_hang() {
 }
 
 #[test]
-fn first_body_that_stalls_is_unconfirmed_until_it_ends() {
+fn first_body_that_stalls_is_unanswered_until_it_ends() {
     let mut mesh = Mesh::start("http");
     let application = TcpListener::bind("127.0.0.1:0").unwrap();
     application.set_nonblocking(true).unwrap();
@@ -231,9 +231,8 @@ fn first_body_that_stalls_is_unconfirmed_until_it_ends() {
     stream.read_exact(&mut [0]).unwrap();
     stream.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n").unwrap();
     mesh.expect_output("explain web api", 0, &["The results are unknown"]);
-    for command in ["doctor", "top -once"] {
-        mesh.expect_output(command, 0, &["cannot tell an idle connection from a hang"]);
-    }
+    mesh.expect_output("doctor", 0, &["cannot tell an idle connection from a hang"]);
+    mesh.expect_output("top -once", 0, &["Idle or hanging calls: web to api."]);
     stream.write_all(b"0\r\n\r\n").unwrap();
     mesh.expect_output("explain web api", 0, &["web reaches api"]);
 }

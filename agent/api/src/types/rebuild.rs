@@ -101,6 +101,10 @@ pub enum RebuildRisk {
     UnusableCaBackup {
         error: String,
     },
+    /// A secondary has revealed the loss of its custom resources too late for proxies to wait.
+    LostResources {
+        datacenter: String,
+    },
     /// A risk that a newer server reports.
     #[serde(other)]
     Unknown,
@@ -122,6 +126,13 @@ pub enum RebuildState {
     },
     /// The servers did not know the cluster before a restore. The cluster may no longer exist.
     Unconfirmed,
+}
+
+impl RebuildStatus {
+    pub fn holds_all_proxies(&self) -> bool {
+        !self.awaited_secondaries.is_empty()
+            || self.clusters.values().any(RebuildState::holds_all_proxies)
+    }
 }
 
 impl RebuildState {

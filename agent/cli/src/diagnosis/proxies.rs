@@ -9,7 +9,7 @@ use super::{Finding, Verdict, reported_line};
 /// The subject of these findings.
 pub(crate) const PROXY: &str = "proxy";
 /// The subject of [`unanswered_finding`].
-pub(crate) const UNANSWERED: &str = "unconfirmed";
+pub(crate) const UNANSWERED: &str = "unanswered";
 const MAX_LISTED: usize = 5;
 
 /// Returns one finding for each service, port and code, up to a limit. `problems` must be sorted.

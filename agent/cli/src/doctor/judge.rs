@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use lictor_api::{
     contract::{K8S_CHECK_TYPE, ROLE_SERVER, SIDECAR_PROXY_SUFFIX, TAG_ROLE},
     failure::JoinCause,
-    types::agent::Member,
+    types::{agent::Member, proxy_problem::ProxyProblemCode, rebuild::RebuildStatus},
 };
 
 use super::{
@@ -124,8 +124,12 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     findings.extend(envoy::findings(&facts.envoy_problems));
     let has_operator = facts.own.as_ref().is_ok_and(|own| own.diagnosis.operator.is_some());
     findings.extend(rebuild::findings(&facts.rebuild, has_operator));
-    findings
-        .extend(proxies::findings(visible(&facts.traffic).into_iter().flat_map(|it| &it.problems)));
+    // A waiting proxy has no stream, and the rebuild's finding has the fix for that.
+    let is_held = visible(&facts.rebuild).is_some_and(RebuildStatus::holds_all_proxies);
+    let problems = visible(&facts.traffic).into_iter().flat_map(|it| &it.problems);
+    findings.extend(proxies::findings(
+        problems.filter(|it| !is_held || it.code != ProxyProblemCode::Disconnected),
+    ));
     findings
         .extend(visible(&facts.traffic).and_then(|it| proxies::unanswered_finding(&it.unanswered)));
     findings.extend(degraded::findings(&facts.degraded));

@@ -24,13 +24,15 @@ pub(super) fn findings(status: &Evidence<RebuildStatus>, has_operator: bool) -> 
         findings.push(Finding::new(Verdict::Broken, SUBJECT, text, CHECK_OPERATOR));
     }
     findings.extend(clusters.iter().filter_map(|(cluster, state)| cluster_finding(cluster, state)));
-    findings.extend(awaited_secondaries.iter().map(|name| secondary_finding(name)));
+    findings.extend(
+        awaited_secondaries.iter().map(|name| secondary_finding("all proxies wait for", name)),
+    );
     findings
 }
 
-fn secondary_finding(datacenter: &str) -> Finding {
+fn secondary_finding(effect: &str, datacenter: &str) -> Finding {
     let text = format!(
-        "all proxies wait for datacenter {datacenter}: the servers have lost changes to its custom resources"
+        "{effect} datacenter {datacenter}: the servers have lost changes to its custom resources"
     );
     let fix = format!(
         "restore the newest snapshot, run `{FOLLOW_COMMAND}` in {datacenter}, and check that its \
@@ -117,6 +119,7 @@ fn risk_finding(risk: &RebuildRisk) -> Finding {
                 "see docs/kubernetes/rebuild.md#keep-the-ca",
             );
         }
+        RebuildRisk::LostResources { datacenter } => return secondary_finding("proxies may lack the denies of", datacenter),
         RebuildRisk::Unknown => {
             ("the servers report an unknown risk".to_owned(), "use the CLI of the servers' version")
         }
@@ -147,6 +150,14 @@ mod tests {
                 assert!(finding.verdict == Verdict::Broken && finding.text.ends_with(end));
             }
         }
+    }
+
+    #[test]
+    fn lost_resources_are_broken_also_without_a_wait() {
+        let finding = risk_finding(&RebuildRisk::LostResources { datacenter: "dc2".to_owned() });
+        assert!(
+            finding.verdict == Verdict::Broken && finding.text.contains("denies of datacenter dc2")
+        );
     }
 
     #[test]

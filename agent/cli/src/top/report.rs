@@ -26,6 +26,7 @@ use crate::{
 /// Maximum number of services suggested for an unknown name.
 const MAX_SUGGESTIONS: usize = 5;
 const MAX_PROBLEMS_PER_ROW: usize = 5;
+const MAX_UNANSWERED_PAIRS: usize = 10;
 
 /// The service and the datacenter that the user has selected.
 #[derive(Debug, Clone, Copy, Default)]
@@ -83,16 +84,7 @@ impl Report {
             notes.push(format!("No traffic{subject} in the last {length}. {hint}"));
         }
         notes.extend(coverage_notes(&summary, is_partial));
-        let unanswered = summary.unanswered.iter().filter(|it| {
-            scope.service.is_none_or(|name| {
-                [&it.service, &it.caller, &it.upstream]
-                    .iter()
-                    .any(|it| it.eq_ignore_ascii_case(name))
-            })
-        });
-        notes.extend(
-            proxies::unanswered_finding(unanswered).map(|it| format!("Unconfirmed: {}.", it.text)),
-        );
+        notes.extend(unanswered_note(&summary.unanswered, scope.service));
         summary.problems.append(&mut summary.unanswered);
         let mut rows = summary.rows;
         // The sort is stable and ignores rates, so rows keep their places between refreshes.
@@ -144,6 +136,23 @@ impl Report {
         }
         text
     }
+}
+
+/// Names the pairs, because an HTTP call has no row until it ends.
+fn unanswered_note(reports: &[ProxyProblem], service: Option<&str>) -> Option<String> {
+    let pairs = reports.iter().map(|it| {
+        [&it.caller, &it.upstream].map(|name| if name.is_empty() { &it.service } else { name })
+    });
+    let pairs = BTreeSet::from_iter(pairs.filter(|pair| {
+        service.is_none_or(|name| pair.iter().any(|it| it.eq_ignore_ascii_case(name)))
+    }));
+    let mut names = Vec::from_iter(
+        pairs.iter().take(MAX_UNANSWERED_PAIRS).map(|[from, to]| format!("{from} to {to}")),
+    );
+    if pairs.len() > names.len() {
+        names.push(format!("and {} more", pairs.len() - names.len()));
+    }
+    (!names.is_empty()).then(|| format!("Idle or hanging calls: {}.", names.join(", ")))
 }
 
 /// Returns whether the counts of `row` look healthier than its proxies.

@@ -28,7 +28,8 @@ async fn start_server() -> Running {
 }
 
 fn require_checkpoint(config: &mut RuntimeConfig) {
-    config.kubernetes.as_mut().unwrap().requires_checkpoint = true;
+    let kubernetes = config.kubernetes.as_mut().unwrap();
+    (kubernetes.requires_checkpoint, kubernetes.ca_backup_secret) = (true, None);
 }
 
 fn risks(server: &Running) -> Vec<RebuildRisk> {

@@ -23,6 +23,7 @@ pub(super) async fn with_warning(cx: &Context, response: Response, entry: Config
     let (kind, name) = (entry.kind().to_owned(), entry.name().to_owned());
     let mut datacenters = cx.agent.forwarder.servers().datacenters();
     datacenters.push(config.datacenter.clone());
+    let is_held = cx.agent.require_rebuilt(&state).is_err() && entry.operator().is_none();
     let inspected = task::spawn_blocking(move || {
         let started = Instant::now();
         let inspection = Inspection {
@@ -37,6 +38,11 @@ pub(super) async fn with_warning(cx: &Context, response: Response, entry: Config
         if let ConfigEntry::IngressGateway(gateway) = &entry {
             let reserved = reserved_names(&config, &tls, &state);
             warnings.extend(omitted_hosts_warning(gateway, &config.datacenter, &reserved));
+        }
+        if is_held {
+            warnings.push(
+                "proxies get this change only after the rebuild: run lictor doctor".to_owned(),
+            );
         }
         (!warnings.is_empty()).then(|| warnings.join("; "))
     });

@@ -6,7 +6,11 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use lictor_api::{query::Consistency, server::v1, types::security_records::EntriesVersion};
+use lictor_api::{
+    query::Consistency,
+    server::v1,
+    types::{rebuild::RebuildRisk, security_records::EntriesVersion},
+};
 use lictor_cluster::{forward::Forwarder, primary::ProbedServer};
 use lictor_core::{
     feature_level::REBUILD_LEVEL,
@@ -22,9 +26,20 @@ use crate::{Server, ServerError};
 
 /// A primary must start without its secondaries.
 const STARTUP_WAIT: Duration = Duration::from_secs(4);
+/// Sidecars follow older data after a minute. A later wait would only keep a new deny from them.
+const LAST_HOLD: Duration = Duration::from_secs(45);
 /// Allows for two servers that do not respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+enum Comparison {
+    /// The secondary's copy is part of this state's history.
+    Confirmed,
+    /// The histories differ, but the resources are equal or the proxies wait.
+    Protected,
+    /// The resources differ, and the proxies do not wait.
+    Lost,
+}
 
 /// Returns a secondary's response to its primary.
 pub fn describe_own(state: &State, datacenter: &str) -> Option<v1::CustomResources> {
@@ -47,7 +62,7 @@ impl RebuildMonitor {
         forwarder: &Arc<Forwarder>,
         is_primary: bool,
     ) {
-        let startup_end = Instant::now() + STARTUP_WAIT;
+        let [startup_end, last_hold] = [STARTUP_WAIT, LAST_HOLD].map(|it| Instant::now() + it);
         let (mut servers, mut confirmed) = (forwarder.servers().changes(), BTreeSet::new());
         loop {
             let cluster = server.store().snapshot().cluster.clone();
@@ -56,27 +71,33 @@ impl RebuildMonitor {
             names
                 .retain(|it| is_primary && it != forwarder.datacenter() && !confirmed.contains(it));
             names.extend(cluster.awaited_secondaries.iter().cloned());
-            let is_starting = !*self.has_asked_secondaries.borrow() && Instant::now() < startup_end;
+            let has_served = *self.has_asked_secondaries.borrow();
+            let is_starting = !has_served && Instant::now() < startup_end;
             let deadline =
                 if is_starting { startup_end } else { Instant::now() + RESPONSE_TIMEOUT };
             let results = join_all(names.iter().map(|name| async move {
                 let description = timeout_at(deadline, ask(forwarder, name)).await.ok()??;
                 let follows =
                     is_primary && description.followed_datacenter == forwarder.datacenter();
-                Some(compare(server, name, description.custom_resources.filter(|_| follows)).await)
+                let copy = description.custom_resources.filter(|_| follows);
+                Some(compare(server, name, copy, !has_served || Instant::now() < last_hold).await)
             }))
             .await;
-            let mut is_settled = true;
+            let (mut is_settled, mut lost) = (true, None);
             for (name, result) in names.into_iter().zip(results) {
                 match result {
                     None => is_settled &= Instant::now() >= startup_end,
-                    Some(Ok(is_confirmed)) => confirmed.extend(is_confirmed.then_some(name)),
+                    Some(Ok(Comparison::Confirmed)) => drop(confirmed.insert(name)),
+                    Some(Ok(Comparison::Protected)) => {}
+                    Some(Ok(Comparison::Lost)) => lost = Some(name),
                     Some(Err(error)) => {
                         tracing::debug!(%error, datacenter = name, "failed to compare the custom resources");
                         is_settled = false;
                     }
                 }
             }
+            self.secondary_risk
+                .store(lost.map(|datacenter| Arc::new(RebuildRisk::LostResources { datacenter })));
             if is_settled {
                 self.has_asked_secondaries.send_replace(true);
             }
@@ -101,12 +122,13 @@ async fn ask(forwarder: &Arc<Forwarder>, datacenter: &str) -> Option<v1::Descrip
     None
 }
 
-/// Begins or ends the wait for a secondary. Returns whether it has confirmed the state's history.
+/// Begins or ends the wait for a secondary.
 async fn compare(
     server: &Server,
     name: &str,
     copy: Option<v1::CustomResources>,
-) -> Result<bool, ServerError> {
+    is_in_time: bool,
+) -> Result<Comparison, ServerError> {
     let version = copy.clone().map(|it| EntriesVersion {
         cluster_id: it.cluster_id,
         index: it.index,
@@ -119,10 +141,13 @@ async fn compare(
     }
     let (state, copy) = (server.store().snapshot(), copy.unwrap_or_default());
     let was_awaited = state.cluster.awaited_secondaries.contains(name);
+    let differs = is_lost(&state) && pool::run(|| digest(&state, name)).await != copy.digest;
+    // A new cluster joins the others at any time before its restore.
+    let may_hold = state.cluster.feature_level >= REBUILD_LEVEL
+        && (is_in_time || *state.cluster.id != *copy.cluster_id);
     // A secondary that accepts the primary loses the entries too, until its operators write them.
-    let is_awaited = was_awaited && copy.is_rebuilding
-        || is_lost(&state) && pool::run(|| digest(&state, name)).await != copy.digest;
-    if is_awaited != was_awaited && state.cluster.feature_level >= REBUILD_LEVEL {
+    let is_awaited = if was_awaited { differs || copy.is_rebuilding } else { differs && may_hold };
+    if is_awaited != was_awaited {
         let command = ReplicationCommand::AwaitSecondary { name: name.to_owned(), is_awaited };
         server.propose(Command::Replication(Box::new(command))).await?;
         server.barrier(Consistency::Consistent).await?;
@@ -134,5 +159,9 @@ async fn compare(
             false => tracing::info!(datacenter = name, "proxies no longer wait for the secondary"),
         }
     }
-    Ok(!is_lost(&state))
+    Ok(match is_lost(&state) {
+        false => Comparison::Confirmed,
+        true if differs && !is_awaited => Comparison::Lost,
+        true => Comparison::Protected,
+    })
 }

@@ -7,7 +7,7 @@ import { groupBy } from './group-by';
 import { fold } from './mesh';
 import type { TrafficRow } from './traffic';
 
-export const UNANSWERED_SUBJECT = 'unconfirmed';
+export const UNANSWERED_SUBJECT = 'unanswered';
 
 export type ProxyProblem = {
   Code: string;
