@@ -9,6 +9,7 @@
 
 mod certificates;
 mod connection;
+mod defect;
 pub(crate) mod expiry;
 mod listener;
 mod requests;
@@ -34,7 +35,7 @@ use tokio::{sync::watch, time::sleep};
 
 use self::{
     certificates::Certificates,
-    expiry::ALWAYS,
+    expiry::{ALWAYS, has_passed},
     listener::{Backends, Environment, Listener, ListenerConfig, ListenerSettings, Mode, Policies},
     sockets::Sockets,
     tls::TlsBuilder,
@@ -162,10 +163,11 @@ impl Gateway {
             self.update_ports(snapshot);
         }
         self.needs_polling = self.policies.jwt_providers.prefetch(2 * POLL_INTERVAL)
-            | self.certificates.has_files()
+            | self.certificates.needs_polling()
             | self.ports.values().any(|port| port.sockets.first_error().is_some());
         GatewayStatus {
             listener_error,
+            unusable_from: self.unusable_from(),
             certificate_error: self.certificates.first_problem(),
             problems: self.problems(snapshot),
         }
@@ -207,7 +209,21 @@ impl Gateway {
         let mut own_ports = self.ports.values().filter(|port| port.mode != Mode::Health);
         let bind_error = own_ports.find_map(|port| port.sockets.first_error());
         let error = bind_error.or(self.listener_errors.values().next());
-        error.cloned().or_else(|| (!has_mesh_key).then(|| "waiting for a certificate".to_owned()))
+        let is_unusable = self.unusable_from().is_some_and(has_passed);
+        (error.cloned())
+            .or_else(|| (!has_mesh_key).then(|| "waiting for a certificate".to_owned()))
+            .or_else(|| self.certificates.missing_files())
+            .or_else(|| self.certificates.first_problem().filter(|_| is_unusable))
+    }
+
+    /// A listener without TLS keeps the gateway in service. It may carry the renewal's challenge.
+    fn unusable_from(&self) -> Option<i64> {
+        let serves_plaintext = self
+            .settings
+            .listeners
+            .iter()
+            .any(|it| it.tls.is_none() && (it.https_redirect.is_none() || it.trusted_hops > 0));
+        self.certificates.unusable_from().filter(|_| !serves_plaintext)
     }
 
     /// The port opens only once the gateway is ready, so that a TCP check can tell.

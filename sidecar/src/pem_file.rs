@@ -47,8 +47,28 @@ pub(crate) fn parse_key_pair(certificate: &str, key: &str) -> Result<CertifiedKe
     })
 }
 
-/// Removes a BOM, indentation and carriage returns.
+/// Removes BOMs, indentation and carriage returns, and separates files that were joined without a
+/// line break. The parser would skip the second file.
 fn normalize(pem: &str) -> String {
-    let lines = pem.trim_start_matches('\u{feff}').lines().map(str::trim);
-    lines.flat_map(|line| [line, "\n"]).collect()
+    let pem = pem.replace('\u{feff}', "");
+    let separate = |line: &str| match line.starts_with("-----END ") {
+        true => line.replace("-----BEGIN ", "\n-----BEGIN "),
+        false => line.to_owned(),
+    };
+    pem.lines().map(|line| separate(line.trim()) + "\n").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joined_files_are_read_whole_or_rejected() {
+        let pem = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+        for separator in ["", " ", "\r", "\r\n", "\u{feff}", "\n\u{feff}", "subject=CN=a\n"] {
+            let joined = [pem.trim(); 3].join(separator);
+            assert_eq!(parse_certificates(&joined).unwrap().len(), 3, "{separator:?}");
+            assert!(parse_certificates(&joined[..joined.len() - 99]).is_err(), "{separator:?}");
+        }
+    }
 }

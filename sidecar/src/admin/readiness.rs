@@ -7,7 +7,7 @@
 //!
 //! INVARIANT: a ready sidecar stays ready while its public listener is open. Kubernetes removes an
 //! unready pod from all its Services. That would do more harm than a server outage or one failed
-//! upstream port.
+//! upstream port. A gateway stays ready while any listener can serve.
 
 use std::{
     convert::Infallible,
@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     control::{problems, state::State},
+    gateway::expiry::has_passed,
     metrics,
     tls::material::LeafSummary,
 };
@@ -58,7 +59,10 @@ impl Handle {
             return Err(error.clone());
         }
         if state.was_ready.load(Relaxed) {
-            return Ok(());
+            return match state.listeners.borrow().gateway.unusable_from.is_some_and(has_passed) {
+                true => Err("no listener has a usable certificate".to_owned()),
+                false => Ok(()),
+            };
         }
         if !(state.has_no_identity() && state.listeners.borrow().are_configured) {
             self.unmet_condition().map_or(Ok(()), Err)?;

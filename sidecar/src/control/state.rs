@@ -116,6 +116,8 @@ pub(crate) struct Listeners {
 pub(crate) struct GatewayStatus {
     /// The first listener that cannot serve yet. It keeps the gateway from becoming ready.
     pub(crate) listener_error: Option<String>,
+    /// The Unix time from which no listener can serve, for lack of a certificate.
+    pub(crate) unusable_from: Option<i64>,
     /// The first certificate that cannot be used.
     pub(crate) certificate_error: Option<String>,
     /// Each problem applies during a range of Unix seconds, so that an expiry needs no timer.

@@ -1,7 +1,7 @@
 //! Loads the certificates of a gateway's listeners, and follows their changes.
 //!
-//! INVARIANT: a certificate that is replaced by an unreadable, invalid or expired one stays in use. Tools
-//! replace the certificate file and the key file one after the other.
+//! INVARIANT: a working certificate stays in use if its replacement is unreadable or has a [`Defect`].
+//! Tools replace the certificate file and the key file one after the other.
 
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 
@@ -18,7 +18,10 @@ use x509_parser::{
     time::ASN1Time,
 };
 
-use super::expiry::{self, ALWAYS, TimedProblem};
+use super::{
+    defect::{self, Defect},
+    expiry::{self, ALWAYS, TimedProblem},
+};
 use crate::{
     access_log::failures::{FailedPeer, Failures},
     outcome::{Class, Outcome, Side},
@@ -45,8 +48,12 @@ pub(super) struct Certificates {
 struct Loaded {
     /// The latest input, whether or not it is valid.
     input: Option<Input>,
-    last_valid: Option<Arc<Certificate>>,
+    served: Option<Arc<Certificate>>,
+    /// The defect of `served`. Without another version, clients at least get an error that names it.
+    defect: Option<Defect>,
     problem: Option<String>,
+    /// The time after which a rejected `input` is checked again.
+    retry_at: Option<ASN1Time>,
 }
 
 #[derive(Clone)]
@@ -69,7 +76,7 @@ impl PartialEq for Input {
 
 impl Certificates {
     /// Loads the new and changed certificates, and reports their problems. Returns whether any
-    /// certificate has a new valid version.
+    /// certificate in use has changed.
     pub(super) async fn update(
         &mut self,
         wanted: &[v1::GatewayCertificate],
@@ -86,7 +93,10 @@ impl Certificates {
                 Some(Source::Files(files)) => Some(read_files(files.clone()).await),
                 None => Some(Input::Unreadable("its kind needs a newer gateway".to_owned())),
             };
-            if let Some(input) = input.filter(|input| loaded.input.as_ref() != Some(input)) {
+            let is_due = loaded.retry_at.is_some_and(|it| it < ASN1Time::now());
+            if let Some(input) =
+                input.filter(|input| is_due || loaded.input.as_ref() != Some(input))
+            {
                 has_changed |= loaded.load(id, input, failures);
             }
             self.by_id.insert(id.clone(), loaded);
@@ -95,18 +105,31 @@ impl Certificates {
     }
 
     pub(super) fn get(&self, id: &str) -> Option<&Arc<Certificate>> {
-        self.by_id.get(id)?.last_valid.as_ref()
+        self.by_id.get(id)?.served.as_ref()
     }
 
-    pub(super) fn has_files(&self) -> bool {
-        self.has_files
+    pub(super) fn needs_polling(&self) -> bool {
+        self.has_files || self.by_id.values().any(|it| it.retry_at.is_some())
+    }
+
+    /// Returns the problem if there are files, and no certificate is loaded. Other hosts may have them.
+    pub(super) fn missing_files(&self) -> Option<String> {
+        self.first_problem()
+            .filter(|_| self.has_files && self.by_id.values().all(|it| it.served.is_none()))
+    }
+
+    /// Returns the Unix time from which no certificate is usable, or `None` if none is configured.
+    pub(super) fn unusable_from(&self) -> Option<i64> {
+        let configured = self.by_id.values().filter(|it| it.input.is_some() && !it.is_from_mesh());
+        configured.map(|it| it.usable_until().map_or(i64::MIN, |end| end.timestamp())).max()
     }
 
     pub(super) fn problems(&self, id: &str) -> Vec<TimedProblem> {
         let Some(loaded) = self.by_id.get(id) else { return Vec::new() };
         let mut problems = expiry::problems(id, loaded.validity());
-        let (period, code) = match loaded.validity().first() {
-            Some(leaf) => (ALWAYS.start..leaf.not_after.timestamp(), Code::CertificateNotReplaced),
+        let (period, code) = match loaded.usable_until() {
+            Some(end) => (ALWAYS.start..end.timestamp(), Code::CertificateNotReplaced),
+            None if matches!(loaded.defect, Some(Defect::Expired(_))) => return problems,
             None => (ALWAYS, Code::CertificateUnusable),
         };
         problems.extend(loaded.problem.clone().map(|detail| (period, code, detail)));
@@ -123,7 +146,7 @@ impl Certificates {
         let mut names = HostMap::default();
         for used in &tls.certificates {
             let loaded = self.by_id.get(&used.id).filter(|it| !it.is_from_mesh())?;
-            for name in &loaded.last_valid.as_ref()?.names {
+            for name in &loaded.served.as_ref()?.names {
                 names.insert(name.clone(), ());
             }
         }
@@ -156,8 +179,12 @@ impl Loaded {
 
     /// Omits the chain of a mesh certificate, because its cross-signed roots are meant to expire.
     fn validity(&self) -> &[Validity] {
-        let chain = self.last_valid.as_ref().map_or(&[][..], |it| &it.validity);
+        let chain = self.served.as_ref().map_or(&[][..], |it| &it.validity);
         if self.is_from_mesh() { chain.get(..1).unwrap_or_default() } else { chain }
+    }
+
+    fn usable_until(&self) -> Option<ASN1Time> {
+        self.validity().first().filter(|_| self.defect.is_none()).map(|leaf| leaf.not_after)
     }
 
     /// Returns whether the listeners get a new certificate.
@@ -169,24 +196,25 @@ impl Loaded {
             }
             Input::Unreadable(reason) => Err(reason.clone()),
         };
-        self.input = Some(input);
-        let error = match key.map(Certificate::parse) {
-            // Without another version, clients at least get an error that names the expiry.
-            Ok((certificate, Some(expiry))) => {
-                let is_first = self.last_valid.is_none();
-                self.last_valid.get_or_insert_with(|| Arc::new(certificate));
-                self.report(id, &format!("it expired at {expiry}"), !is_first, failures);
-                return is_first;
+        (self.input, self.retry_at) = (Some(input), None);
+        let key = key.inspect_err(|error| self.report(id, error, self.served.is_some(), failures));
+        let (Ok(key), now) = (key, ASN1Time::now()) else { return false };
+        let works_until = self.usable_until().filter(|end| now <= *end);
+        let working = works_until.and(self.served.as_ref()).map_or(&[][..], |it| &it.key.cert);
+        let defect = defect::check(&key.cert, working, now).err().filter(|_| !self.is_from_mesh());
+        if let Some(defect) = defect {
+            self.report(id, &defect.to_string(), works_until.is_some(), failures);
+            self.retry_at =
+                if let Defect::Premature(start) = defect { Some(start) } else { works_until };
+            if works_until.is_some() {
+                return false;
             }
-            Ok((certificate, None)) => {
-                tracing::info!(certificate = id, "certificate loaded");
-                (self.last_valid, self.problem) = (Some(Arc::new(certificate)), None);
-                return true;
-            }
-            Err(error) => error,
-        };
-        self.report(id, &error, self.last_valid.is_some(), failures);
-        false
+        } else {
+            tracing::info!(certificate = id, "certificate loaded");
+            self.problem = None;
+        }
+        (self.served, self.defect) = (Some(Arc::new(Certificate::parse(key))), defect);
+        true
     }
 
     fn report(&mut self, id: &str, error: &str, keeps_previous: bool, failures: &Failures) {
@@ -199,16 +227,12 @@ impl Loaded {
 }
 
 impl Certificate {
-    /// Also returns the end of the certificate's validity, if that has passed.
-    fn parse(key: Arc<CertifiedKey>) -> (Self, Option<ASN1Time>) {
-        let parsed = key.cert.first().and_then(|der| parse_x509_certificate(der).ok());
-        let (names, end) = parsed.map(|(_, it)| (dns_names(&it), it.validity().not_after)).unzip();
-        let chain = key.cert.iter().map_while(|der| parse_x509_certificate(der).ok());
-        let validity = chain.map(|(_, it)| it.validity().clone()).collect();
-        (
-            Self { key, names: names.unwrap_or_default(), validity },
-            end.filter(|end| *end < ASN1Time::now()),
-        )
+    fn parse(key: Arc<CertifiedKey>) -> Self {
+        let chain =
+            Vec::from_iter(key.cert.iter().map_while(|der| parse_x509_certificate(der).ok()));
+        let names = chain.first().map(|(_, leaf)| dns_names(leaf)).unwrap_or_default();
+        let validity = chain.into_iter().map(|(_, it)| it.validity().clone()).collect();
+        Self { key, names, validity }
     }
 }
 

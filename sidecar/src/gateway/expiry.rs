@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use lictor_api::mesh::v1::reported_problem::Code;
-use x509_parser::certificate::Validity;
+use x509_parser::{certificate::Validity, time::ASN1Time};
 
 /// The Unix seconds during which a problem applies, its code and its detail.
 pub(crate) type TimedProblem = (Range<i64>, Code, String);
@@ -34,6 +34,10 @@ pub(crate) fn problems(id: &str, chain: &[Validity]) -> Vec<TimedProblem> {
     problems
 }
 
+pub(crate) fn has_passed(unix_seconds: i64) -> bool {
+    unix_seconds < ASN1Time::now().timestamp()
+}
+
 pub(crate) fn warning_start(validity: &Validity) -> i64 {
     let (start, end) = (validity.not_before.timestamp(), validity.not_after.timestamp());
     end - MAX_WARNING_SECONDS.min((end - start) / WARNING_LIFETIME_DIVISOR)
@@ -41,8 +45,6 @@ pub(crate) fn warning_start(validity: &Validity) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use x509_parser::time::ASN1Time;
-
     use super::*;
 
     #[test]
