@@ -257,7 +257,9 @@ impl ProxyCommand {
         let flags = &self.gateway_flags;
         flags.check()?;
         if flags.kind().is_none() {
-            return match flags.has_address().then_some("-address").or(flags.registration_flag()) {
+            let has_delay = self.restart.shutdown_delay.is_some();
+            let own = [("-address", flags.has_address()), ("-shutdown-delay", has_delay)];
+            return match first_set_flag(&own).or(flags.registration_flag()) {
                 Some(flag) => bail!("{flag} requires -gateway"),
                 None => Ok(()),
             };

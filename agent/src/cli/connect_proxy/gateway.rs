@@ -114,7 +114,7 @@ impl GatewayFlags {
 
     /// Returns the address of the health listener, if `-address` is set and `kind` has one.
     pub(crate) fn health_listener(&self, kind: GatewayKind) -> anyhow::Result<Option<SocketAddr>> {
-        Ok(health_listener(kind, self.address()?))
+        Ok(self.health_socket(kind, self.address()?))
     }
 
     /// Registers the gateway with `-register`, and finds it on the agent otherwise.
@@ -137,7 +137,7 @@ impl GatewayFlags {
         Ok(Gateway {
             id: found.id.to_string(),
             service: found.service.to_string(),
-            health_listener: health_listener(kind, address),
+            health_listener: self.health_socket(kind, address),
             registration: None,
         })
     }
@@ -167,7 +167,7 @@ impl GatewayFlags {
         Ok(Gateway {
             id: id.to_owned(),
             service: service.to_owned(),
-            health_listener: health_listener(kind, Some(address)),
+            health_listener: self.health_socket(kind, Some(address)),
             registration: Some(registration),
         })
     }
@@ -291,15 +291,24 @@ impl GatewayFlags {
         }
         // `[::]` cannot be registered, and a gateway without an address listens only on IPv4.
         let any_ipv6 = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
-        if sockets.is_empty() && address.ip == Some(any_ipv6) && !kind.has_health_listener() {
+        if sockets.is_empty() && address.ip == Some(any_ipv6) {
             sockets.insert("default", SocketAddr::new(any_ipv6, address.port));
         }
         Ok(sockets)
     }
-}
 
-fn health_listener(kind: GatewayKind, address: Option<GatewayAddress>) -> Option<SocketAddr> {
-    address.filter(|_| kind.has_health_listener()).map(GatewayAddress::health_listener)
+    fn health_socket(
+        &self,
+        kind: GatewayKind,
+        address: Option<GatewayAddress>,
+    ) -> Option<SocketAddr> {
+        let mut address = address.filter(|_| kind.has_health_listener())?;
+        // A load balancer probes the address at which it reaches the listeners.
+        if self.bind_address.is_empty() {
+            address.ip.get_or_insert(Ipv4Addr::UNSPECIFIED.into());
+        }
+        Some(address.health_listener())
+    }
 }
 
 /// Returns the first name that is paired with `true`.

@@ -20,6 +20,12 @@ pub(super) struct RestartFlags {
     /// Time that open connections continue in the old process after SIGUSR2; 1h by default
     #[arg(long)]
     upgrade_drain: Option<GoDuration>,
+    /// Time that open connections continue at a shutdown; 5s by default
+    #[arg(long)]
+    drain: Option<GoDuration>,
+    /// Time that a gateway keeps accepting connections after SIGTERM, before the drain; 0s by default
+    #[arg(long)]
+    pub(super) shutdown_delay: Option<GoDuration>,
 }
 
 impl RestartFlags {
@@ -33,6 +39,8 @@ impl RestartFlags {
     pub(super) fn apply(&self, limits: Limits) -> Limits {
         Limits {
             upgrade_drain: self.upgrade_drain.map_or(limits.upgrade_drain, |it| it.0),
+            drain: self.drain.map_or(limits.drain, |it| it.0),
+            shutdown_delay: self.shutdown_delay.map_or(limits.shutdown_delay, |it| it.0),
             ..limits
         }
     }
