@@ -64,7 +64,7 @@ struct Client {
 pub struct Share {
     /// A proxy stands for many clients, so it may use everything. Any other client may use half.
     pub is_proxy: bool,
-    /// Replaces the default limit for connections.
+    /// Replaces the default limit for connections, except for a proxy.
     pub max_connections: Option<usize>,
 }
 
@@ -137,9 +137,11 @@ impl Capacity {
     }
 
     fn client_limit(&self, share: Share) -> Amount {
-        let divisor = if share.is_proxy { 1 } else { 2 };
-        let connections = share.max_connections.unwrap_or(self.limit.connections.div_ceil(divisor));
-        Amount { bytes: self.limit.bytes / divisor, connections }
+        if share.is_proxy {
+            return self.limit;
+        }
+        let connections = share.max_connections.unwrap_or(self.limit.connections.div_ceil(2));
+        Amount { bytes: self.limit.bytes / 2, connections }
     }
 
     /// Returns by how much the client of `entry`, and all clients, exceed their limits.

@@ -30,7 +30,7 @@ const NEXT_REQUEST_TIMEOUT: Duration = Duration::from_secs(620);
 /// The time that a graceful close gets before the connection is reset.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A connection makes progress whenever it has moved this many bytes. Dripping bytes does not count.
+/// An upload makes progress whenever it has moved this many bytes. Dripping bytes does not count.
 const PROGRESS_BYTES: u64 = 16 << 10;
 /// The memory of the buffers that read and write HTTP/1 or HTTP/2.
 const BUFFER_BYTES: usize = 32 << 10;
@@ -159,8 +159,12 @@ impl Tracker {
         };
         let is_new_phase =
             phase != self.phase || activity.started_requests != self.started_requests;
-        let has_moved =
-            phase != Phase::Waiting && sent + received >= self.progress.1 + PROGRESS_BYTES;
+        let has_moved = match phase {
+            Phase::Waiting => false,
+            Phase::Uploading => sent + received >= self.progress.1 + PROGRESS_BYTES,
+            // The messages of a WebSocket or an event stream can be tiny.
+            Phase::Busy => sent + received > self.progress.1,
+        };
         if is_new_phase || has_moved {
             (self.phase, self.started_requests) = (phase, activity.started_requests);
             (self.progress, self.head_started) = ((now(), sent + received), None);
@@ -228,7 +232,7 @@ pub(super) async fn follow_tunnel(connection: &Connection, counts: &Bytes) -> In
     poll_fn(|_| {
         let (sent, received) = counts.get();
         if sent + received >= next_progress {
-            next_progress = sent + received + PROGRESS_BYTES;
+            next_progress = sent + received + 1;
             connection.record_progress(Phase::Busy, Instant::now());
         }
         Poll::Pending
@@ -267,6 +271,19 @@ mod tests {
         assert_eq!(tracker.head_deadline(), None);
         assert_eq!(tracker.idle_deadline(), Some(later + NEXT_REQUEST_TIMEOUT));
         assert_eq!(tracker.buffer_bytes(idle_after(1, 50)), 0);
+    }
+
+    #[test]
+    fn small_messages_are_progress_except_in_an_upload() {
+        for has_open_uploads in [false, true] {
+            let activity =
+                Activity { has_running_requests: true, has_open_uploads, ..<_>::default() };
+            let mut tracker = Tracker::new(Instant::now());
+            let found = [0, 0, 5].map(|received| {
+                tracker.observe(Observation { activity, received, ..<_>::default() }, Instant::now)
+            });
+            assert_eq!(found, [true, false, !has_open_uploads]);
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub(crate) fn api_gateway_mistakes(gateway: &ApiGateway) -> Vec<String> {
         let parent = format!("Listeners[{index}].");
         warnings.extend(TlsParameters::of_api_listener(&listener.tls).warnings(&parent));
         warnings.extend(open_trust_warning(index, listener.clients.as_ref()));
+        warnings.extend(exempt_hop_warning(index, listener.clients.as_ref()));
     }
     warnings
 }
@@ -31,6 +32,15 @@ fn open_trust_warning(listener: usize, clients: Option<&ListenerClients>) -> Opt
     ))
 }
 
+fn exempt_hop_warning(listener: usize, clients: Option<&ListenerClients>) -> Option<String> {
+    clients.filter(|it| it.trusted_hops > 0 && it.max_connections > 0).map(|_| {
+        format!(
+            "Listeners[{listener}].Clients.MaxConnections limits neither a trusted hop nor its \
+             clients: limit those in the load balancer"
+        )
+    })
+}
+
 pub(crate) fn ingress_gateway_mistakes(gateway: &IngressGateway) -> Vec<String> {
     let of_gateway = TlsParameters::of_ingress(&gateway.tls);
     let mut warnings = of_gateway.warnings("");
@@ -41,6 +51,7 @@ pub(crate) fn ingress_gateway_mistakes(gateway: &IngressGateway) -> Vec<String> 
     }
     for (index, listener) in gateway.listeners.iter().enumerate() {
         warnings.extend(open_trust_warning(index, listener.clients.as_ref()));
+        warnings.extend(exempt_hop_warning(index, listener.clients.as_ref()));
         let Some(tls) = listener.tls.as_ref().map(TlsParameters::of_ingress) else { continue };
         let parent = format!("Listeners[{index}].");
         warnings.extend(tls.warnings(&parent));

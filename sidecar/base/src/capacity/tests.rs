@@ -95,7 +95,7 @@ fn client_gets_half_and_displaces_only_itself() {
 #[test]
 fn proxy_may_use_everything() {
     let mut rig = Rig::new(16);
-    let share = Share { is_proxy: true, max_connections: None };
+    let share = Share { is_proxy: true, max_connections: Some(1) };
     let open: Vec<_> = (0..16).map(|_| rig.connect_as("192.0.2.1", share).unwrap()).collect();
     assert_eq!(evicted(&open), [0; 0]);
 }

@@ -74,6 +74,14 @@ fn trust_without_trusted_proxies_gets_a_warning() {
 }
 
 #[test]
+fn connection_limit_behind_a_hop_gets_a_warning() {
+    let clients = json!({"TrustedHops": 1, "TrustedProxies": ["::1"], "MaxConnections": 10});
+    for entry in [api, ingress] {
+        assert_warned(&entry(json!({"Clients": clients})), "MaxConnections limits neither");
+    }
+}
+
+#[test]
 fn https_redirect_needs_a_plaintext_listener_and_no_services() {
     assert_accepted(&ingress(json!({"RedirectToHTTPS": {}, "Services": []})));
     for gateway in [
