@@ -12,6 +12,7 @@ const MAX_TEXT_HEADER_BYTES: usize = 107;
 const BINARY_START_BYTES: usize = 16;
 /// Load balancers add at most a few hundred bytes of extensions.
 const MAX_BINARY_HEADER_BYTES: usize = 8 << 10;
+const VERSION_2_LOCAL: u8 = 0x20;
 
 /// The source and the destination of the client's connection to the load balancer.
 pub type Addresses = (SocketAddr, SocketAddr);
@@ -30,10 +31,17 @@ pub fn parse(header: &[u8]) -> io::Result<Option<Addresses>> {
             ))
         };
     }
+    // Receivers must ignore the rest of these headers, but the library checks it.
+    if header
+        .strip_prefix(v2::PROTOCOL_PREFIX)
+        .is_some_and(|it| matches!(it, [VERSION_2_LOCAL, _, _, _, ..]))
+        || header.starts_with(b"PROXY UNKNOWN ") && header.ends_with(b"\r\n")
+    {
+        return Ok(None);
+    }
     if header.starts_with(v2::PROTOCOL_PREFIX) {
         let header = v2::Header::try_from(header).map_err(|_| invalid())?;
         return Ok(match header.addresses {
-            _ if header.command == v2::Command::Local => None,
             v2::Addresses::IPv4(ip) => addresses!(ip),
             v2::Addresses::IPv6(ip) => addresses!(ip),
             v2::Addresses::Unspecified | v2::Addresses::Unix(_) => None,
@@ -129,6 +137,8 @@ mod tests {
             (b"PROXY UNKNOWN\r\n".to_vec(), None),
             (binary(0x21), addresses),
             (binary(0x20), None),
+            ([v2::PROTOCOL_PREFIX, &[0x20, 0x11, 0, 0]].concat(), None),
+            (b"PROXY UNKNOWN a b c d e f g h\r\n".to_vec(), None),
         ] {
             let received = receive(&[&header[..], b"GET\n"].concat()).await.unwrap();
             assert_eq!(received, (expected, b"GET\n".to_vec()));

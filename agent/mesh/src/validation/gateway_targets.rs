@@ -3,7 +3,8 @@
 
 use lictor_api::types::{
     config_entry::{
-        API_GATEWAY, INGRESS_GATEWAY, ServiceDefaults, ServiceIntentions, TERMINATING_GATEWAY,
+        API_GATEWAY, ConfigEntry, INGRESS_GATEWAY, SERVICE_DEFAULTS, ServiceDefaults,
+        ServiceIntentions, TERMINATING_GATEWAY,
     },
     gateway::{is_gateway, is_sni_gateway},
 };
@@ -11,13 +12,15 @@ use lictor_validation::quote;
 
 use crate::inspection::Inspection;
 
+pub(super) const GATEWAY_KINDS: [&str; 3] = [API_GATEWAY, INGRESS_GATEWAY, TERMINATING_GATEWAY];
+
 pub(super) fn intentions_of_gateway(
     inspection: Inspection<'_>,
     intentions: &ServiceIntentions,
 ) -> Option<String> {
     is_only_a_gateway(inspection, &intentions.name).then(|| {
         format!(
-            "the destination {} is a gateway, so these intentions neither allow nor block calls: \
+            "the destination {} is a gateway, so its intentions neither allow nor block calls: \
              name the services behind it instead",
             quote(&intentions.name)
         )
@@ -40,7 +43,7 @@ pub(super) fn inbound_settings_of_gateway(
         Vec::from_iter(fields.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)));
     (!set.is_empty() && is_only_a_gateway(inspection, &defaults.name)).then(|| {
         format!(
-            "{} is a gateway, which does not apply {} from its own entry: use the service-defaults \
+            "{} is a gateway, which does not apply {} from its own service-defaults: use those \
              of the services behind it",
             quote(&defaults.name),
             set.join(", ")
@@ -48,10 +51,21 @@ pub(super) fn inbound_settings_of_gateway(
     })
 }
 
+/// Covers the entries that were written before the gateway's own. The state must include that one.
+pub(super) fn earlier_settings_of_gateway(inspection: Inspection<'_>, name: &str) -> Vec<String> {
+    let entries = &inspection.state.config_entries;
+    let of_defaults = match entries.get(SERVICE_DEFAULTS, name).map(|it| &**it) {
+        Some(ConfigEntry::ServiceDefaults(it)) => inbound_settings_of_gateway(inspection, it),
+        _ => None,
+    };
+    let of_intentions =
+        entries.intentions_for(name).and_then(|it| intentions_of_gateway(inspection, it));
+    of_defaults.into_iter().chain(of_intentions).collect()
+}
+
 fn is_only_a_gateway(inspection: Inspection<'_>, name: &str) -> bool {
     let (catalog, entries) = (&inspection.state.catalog, &inspection.state.config_entries);
-    let kinds = [API_GATEWAY, INGRESS_GATEWAY, TERMINATING_GATEWAY];
-    let has_entry = kinds.iter().any(|kind| entries.get(kind, name).is_some());
+    let has_entry = GATEWAY_KINDS.iter().any(|kind| entries.get(kind, name).is_some());
     let mut instances =
         catalog.service_instances(name).filter(|it| inspection.may_see_instance(it));
     inspection.may_read_service(name)

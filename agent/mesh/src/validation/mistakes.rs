@@ -11,7 +11,10 @@ use lictor_validation::{MAX_WARNINGS, likely_mistakes};
 
 use super::{
     empty_subsets::empty_subsets,
-    gateway_targets::{inbound_settings_of_gateway, intentions_of_gateway},
+    gateway_targets::{
+        GATEWAY_KINDS, earlier_settings_of_gateway, inbound_settings_of_gateway,
+        intentions_of_gateway,
+    },
     links::{links_with_sidecars, shared_addresses},
     misspelled_names::{misspelled_links, misspelled_names},
     unknown_parents::unknown_parents,
@@ -51,6 +54,11 @@ pub fn write_warning(inspection: Inspection<'_>, entry: &ConfigEntry) -> Option<
     if matches!(entry.kind(), SERVICE_RESOLVER | SERVICE_ROUTER | SERVICE_SPLITTER) {
         let state = state_with_entry(inspection.state, entry);
         mistakes.extend(empty_subsets(Inspection { state: &state, ..inspection }, entry));
+    }
+    if GATEWAY_KINDS.contains(&entry.kind()) {
+        let state = &state_with_entry(inspection.state, entry);
+        mistakes
+            .extend(earlier_settings_of_gateway(Inspection { state, ..inspection }, entry.name()));
     }
     mistakes.truncate(MAX_WARNINGS);
     let unapplied = unapplied_settings(&inspection.state.config_entries, entry);

@@ -22,6 +22,8 @@ pub struct Cors {
     methods: AllowList,
     headers: AllowList,
     exposed: Option<HeaderValue>,
+    /// Whether responses list their own headers, because browsers ignore `*` if credentials are sent.
+    exposes_by_name: bool,
     allows_credentials: bool,
     max_age: Option<HeaderValue>,
 }
@@ -58,11 +60,15 @@ impl Cors {
         let named = origins.iter().filter(|origin| *origin != "*").map(|it| parse_origin(it));
         let named = named.collect::<Result<_, _>>()?;
         let methods = policy.allow_methods.iter().map(|method| method.to_ascii_uppercase());
+        let exposes_by_name =
+            policy.allow_credentials && policy.expose_headers.iter().any(|it| it == "*");
         Ok(Self {
             origins: (!allows_all).then_some(named),
             methods: AllowList::compile("AllowMethods", &methods.collect::<Vec<_>>())?,
             headers: AllowList::compile("AllowHeaders", &policy.allow_headers)?,
-            exposed: join_tokens("ExposeHeaders", &policy.expose_headers)?,
+            exposed: join_tokens("ExposeHeaders", &policy.expose_headers)?
+                .filter(|_| !exposes_by_name),
+            exposes_by_name,
             allows_credentials: policy.allow_credentials,
             max_age: (policy.max_age_seconds > 0).then(|| policy.max_age_seconds.into()),
         })
@@ -95,10 +101,14 @@ impl Cors {
         }
         // A cache must not give one origin the response for another, or for no origin.
         response.append(header::VARY, HeaderValue::from_static("origin"));
+        let exposed = match self.exposes_by_name {
+            true => Vec::from_iter(response.keys().map(HeaderName::as_str)).join(", ").parse().ok(),
+            false => self.exposed.clone(),
+        };
         if self.allow_origin(origin, response)
-            && let Some(exposed) = &self.exposed
+            && let Some(exposed) = exposed
         {
-            response.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed.clone());
+            response.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
         }
     }
 
@@ -123,12 +133,12 @@ impl Cors {
 
 /// Rejects a policy that allows credentials from every origin.
 pub(super) fn check_credentials(policy: &v1::Cors) -> Result<(), InvalidRule> {
-    if policy.allow_credentials && policy.allow_origins.iter().any(|origin| origin == "*") {
-        return Err(InvalidRule(
-            "CORS.AllowCredentials with the origin \"*\" would let every website act for your \
+    let any = policy.allow_origins.iter().find(|it| *it == "*" || it.ends_with("://*"));
+    if let Some(origin) = any.filter(|_| policy.allow_credentials) {
+        return Err(InvalidRule(format!(
+            "CORS.AllowCredentials with the origin {origin:?} would let every website act for your \
              users: list the origins"
-                .to_owned(),
-        ));
+        )));
     }
     Ok(())
 }
@@ -146,7 +156,8 @@ fn parse_origin(origin: &str) -> Result<(String, HostPattern), InvalidRule> {
     let parsed = lower_case.split_once("://").and_then(|(scheme, host)| {
         let default_port = if scheme == "https" { ":443" } else { ":80" };
         let pattern = HostPattern::parse(host.strip_suffix(default_port).unwrap_or(host)).ok()?;
-        let is_valid = matches!(pattern, HostPattern::Exact(_) | HostPattern::Suffix(_));
+        let is_valid =
+            matches!(pattern, HostPattern::Exact(_) | HostPattern::Suffix(_)) || host == "*";
         let is_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
             && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
         (is_valid && is_scheme).then(|| (scheme.to_owned(), pattern))

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::{
-    BOUND_API_GATEWAY, GLOBAL, InvalidEntry, MESH, PROXY_DEFAULTS,
+    BOUND_API_GATEWAY, GLOBAL, HTTP_ROUTE, InvalidEntry, MESH, PROXY_DEFAULTS,
     kinds::{self, Field, HEAD, TAIL, Type, valid_values},
     schema::{empty_status, encode_float, is_empty, is_omitted},
     text,
@@ -52,7 +52,25 @@ pub(super) fn normalize(document: Value) -> Result<Value, InvalidEntry> {
     entry.extend(fields);
     let mut entry = Value::Object(entry);
     set_fixed_name(kind.name, &mut entry)?;
+    if kind.name == HTTP_ROUTE {
+        entry
+            .get_mut("Rules")
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+            .for_each(set_default_weights);
+    }
     Ok(entry)
+}
+
+/// COMPAT: Go clients send 0 for an unset weight, so 0 counts only beside another weight.
+fn set_default_weights(rule: &mut Value) {
+    let services = rule.get_mut("Services").and_then(Value::as_array_mut);
+    for service in
+        services.filter(|all| all.iter().all(|it| it["Weight"] == 0)).into_iter().flatten()
+    {
+        service["Weight"] = 1.into();
+    }
 }
 
 /// Normalizes a standalone value of type `of`, such as the permissions of one intention. Error
@@ -164,6 +182,10 @@ impl Reader {
                 text.into()
             }
             Type::Bool => boolean(path, value)?.into(),
+            // The meaning of a 0 depends on the other weights.
+            Type::Integer(_) if path.ends_with(".Weight") && !value.is_null() => {
+                integer(path, value)?.into()
+            }
             Type::Integer(default) => match integer(path, value)? {
                 0 => (*default).into(),
                 number => number.into(),

@@ -306,3 +306,13 @@ fn subsets_of_a_linked_service_select_its_external_instances() {
     assert_eq!(warning(&state, &resolver("db", "primary")), "");
     assert_eq!(warning(&state, &resolver("billing", "primry")), "");
 }
+
+#[test]
+fn gateway_entry_reports_the_earlier_settings_of_its_name() {
+    let gateway = entry("ingress-gateway", "edge", json!({}));
+    assert_eq!(warning(&mesh_with_api(), &gateway), "");
+    let limit = entry("service-defaults", "edge", json!({"MaxInboundConnections": 1}));
+    for earlier in [limit, deny(&["web"], "edge")] {
+        assert_warns(&state_with_entry(&mesh_with_api(), &earlier), &gateway, "is a gateway");
+    }
+}

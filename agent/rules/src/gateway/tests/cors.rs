@@ -113,7 +113,7 @@ fn credentials_from_every_origin_repeat_the_origin_and_are_not_for_config_entrie
 fn rejects_invalid_policies() {
     let error = |policy: v1::Cors| Cors::compile(&policy).unwrap_err().0;
     for origin in
-        ["a.test", "https://a.test/", "*://a.test", "://a.test", "https://*", "http://a.*"]
+        ["a.test", "https://a.test/", "*://a.test", "://a.test", "https://*:443", "http://a.*"]
     {
         assert!(error(allowing(&[origin])).contains(&format!("contains {origin:?}")), "{origin}");
     }
@@ -124,4 +124,20 @@ fn rejects_invalid_policies() {
     ] {
         assert!(error(policy).contains(problem), "{problem}");
     }
+}
+
+#[test]
+fn wildcards_are_spelled_out_for_requests_with_credentials() {
+    let expose_headers = strings(&["*"]);
+    let policy = v1::Cors { allow_credentials: true, expose_headers, ..allowing(&["https://*"]) };
+    assert_eq!(
+        response_for(&policy, Some("https://a.test"))["access-control-expose-headers"],
+        "vary"
+    );
+    assert_eq!(
+        response_for(&policy, Some("http://a.test")),
+        headers("vary: accept | vary: origin")
+    );
+    let route = v1::GatewayRoute { cors: Some(policy), ..Default::default() };
+    assert!(check_route(&route).unwrap_err().0.contains("AllowCredentials"));
 }
