@@ -3,6 +3,7 @@
 mod destinations;
 mod egress;
 mod linked_services;
+mod moved_host;
 mod separate_networks;
 
 use harness::Network;

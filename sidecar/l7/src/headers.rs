@@ -21,7 +21,7 @@ pub const UNREACHED: HeaderName = HeaderName::from_static("x-lictor-unreached");
 /// Marks the first response on a connection between two lictor sidecars.
 pub const LICTOR_PEER: HeaderName = HeaderName::from_static("x-lictor-peer");
 pub const REASON: HeaderName = HeaderName::from_static(lictor_api::mesh::REASON_HEADER);
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// Headers that apply to one connection (RFC 9110, section 7.6.1).
 fn is_hop_by_hop(name: &HeaderName) -> bool {

@@ -155,6 +155,13 @@ impl HttpPool {
         self.lock().http1.clear();
     }
 
+    /// Stops reusing the pooled connections to `address`. Running requests continue.
+    pub fn drop_connections_to(&self, address: SocketAddr) {
+        let mut pooled = self.lock();
+        pooled.http1.retain(|(it, ..)| it.origin.address != address);
+        pooled.http2.retain(|(it, _)| it.origin.address != address);
+    }
+
     /// Returns an idle connection to the pool that it came from.
     fn keep(mut connection: Box<Http1Connection>) {
         let Some(pool) = connection.origin.pool.upgrade() else { return };

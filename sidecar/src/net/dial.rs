@@ -10,11 +10,12 @@ use std::{
     collections::{BTreeMap, VecDeque},
     io,
     net::{IpAddr, SocketAddr},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use lictor_api::resolve::{LookupError, lookup};
+use lictor_runtime::Tasks;
 use nix::{
     errno::Errno,
     sys::socket::{setsockopt, sockopt::IpBindAddressNoPort},
@@ -122,6 +123,26 @@ impl DnsCache {
             (Err(LookupError::Failed { .. }), Some(old)) => Ok(old),
             (Err(error), _) => Err(error),
         }
+    }
+
+    /// Returns whether `host` still has `address`. An old entry is refreshed in the background, so
+    /// that a slow name server delays no request.
+    pub(crate) fn is_current(self: &Arc<Self>, host: &str, address: IpAddr, tasks: &Tasks) -> bool {
+        if host.parse::<IpAddr>().is_ok() {
+            return true;
+        }
+        let (mut entries, now) = (self.lock_entries(), Instant::now());
+        let Some(known) = entries.get_mut(host) else { return false };
+        if now >= known.checked + DNS_CACHE_TTL {
+            known.checked = now;
+            let (cache, host) = (Arc::clone(self), host.to_owned());
+            tasks.spawn_transient("DNS refresh", async move {
+                if let Err(LookupError::NoSuchHost(_)) = cache.lookup(&host, Duration::ZERO).await {
+                    cache.lock_entries().remove(&host);
+                }
+            });
+        }
+        known.addresses.contains(&address)
     }
 
     fn cache_addresses(&self, host: &str, addresses: Vec<IpAddr>, now: Instant) {

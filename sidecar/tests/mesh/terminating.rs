@@ -207,7 +207,7 @@ async fn tls_origination_carries_each_protocol() {
     let grpc = egress.link("grpc", Protocol::Grpc, tls, &new).await;
     expect_page(tcp, "GET /", "alpn=none").await;
     expect_page(http, "GET /", "alpn=http/1.1").await;
-    expect_page(grpc, "GET /", "alpn=h2 https://test/").await;
+    expect_page(grpc, "GET /", "alpn=h2 https://test/ \"https\"").await;
 
     let mut socket = TcpStream::connect(http).await.unwrap();
     let upgrade =

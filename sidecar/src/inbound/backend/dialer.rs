@@ -25,7 +25,7 @@ static PLAINTEXT: LazyLock<Arc<Option<TlsClient>>> = LazyLock::new(Arc::default)
 
 /// The settings for the attempts of one connection or request.
 pub(super) struct Dialer<'a> {
-    dns: &'a DnsCache,
+    dns: &'a Arc<DnsCache>,
     identity: Arc<Identity>,
     timeouts: Timeouts,
     /// Also the generation of pooled connections, which therefore never outlive their settings.
@@ -84,11 +84,23 @@ impl<'a> Dialer<'a> {
         is_http2: bool,
     ) -> Option<(Lease, Attempt)> {
         let first = failover.pick()?;
-        if let Some(lease) = first.instance.pools.current().http.take(is_http2, &self.tls) {
+        if let Some(lease) = self.take_pooled(&first.instance, is_http2) {
             return Some((lease, first));
         }
         Box::pin(failover.connect(Some(first), |instance| Box::pin(self.lease(instance, is_http2))))
             .await
+    }
+
+    /// Drops the connections to addresses that the instance's host name has lost.
+    fn take_pooled(&self, instance: &Instance, is_http2: bool) -> Option<Lease> {
+        let pools = instance.pools.current();
+        loop {
+            let lease = pools.http.take(is_http2, &self.tls)?;
+            if self.dns.is_current(&instance.host, lease.address().ip(), &self.drain.tasks) {
+                return Some(lease);
+            }
+            pools.http.drop_connections_to(lease.address());
+        }
     }
 
     async fn lease(

@@ -7,7 +7,7 @@ use std::{net::IpAddr, time::Instant};
 
 use http::{HeaderValue, Request, Response, Uri, header, request::Parts, uri::Scheme};
 use lictor_l7::{
-    headers::build_request,
+    headers::{FORWARDED_PROTO, build_request},
     pool::{SendError, UpstreamBody},
     request_body::ClientBody,
 };
@@ -39,6 +39,10 @@ impl Forwarding<'_> {
         dialer: &Dialer<'_>,
     ) -> Result<Response<UpstreamBody>, Outcome> {
         let original_host = self.head.headers.get(header::HOST).cloned();
+        // A server that trusts the header would redirect to HTTPS forever.
+        if dialer.uses_tls() {
+            self.head.headers.insert(FORWARDED_PROTO, HeaderValue::from_static("https"));
+        }
         let mut stale_connections = StaleConnections::default();
         while let Some((lease, attempt)) = dialer.lease_next(&mut failover, self.is_http2).await {
             let Some(body) = self.upload.begin_attempt() else { break };
