@@ -50,6 +50,18 @@ impl record::RequestRecord for TrackedRequest {
         self.telemetry.receive_body();
     }
 
+    fn add_response_bytes(&mut self, bytes: usize) {
+        if let Some(edge) = self.telemetry.edge() {
+            edge.response_bytes += bytes as u64;
+        }
+    }
+
+    fn set_request_bytes(&mut self, bytes: u64) {
+        if let Some(edge) = self.telemetry.edge() {
+            edge.request_bytes = Some(bytes);
+        }
+    }
+
     fn set_trailers(&mut self, trailers: &HeaderMap) {
         self.telemetry.set_trailers(trailers);
     }

@@ -1,7 +1,11 @@
 //! Fuzz targets for the code that reads a client's bytes before hyper and h2 do.
 
 use http::{Request, uri::PathAndQuery};
-use lictor_l7::{framing::FramingScanner, http2::filter::FrameFilter, target::unmask_target};
+use lictor_l7::{
+    framing::FramingScanner,
+    http2::{filter::FrameFilter, path_aliases::PathAliases},
+    target::unmask_target,
+};
 
 /// The result of the scanner does not depend on how its input is split.
 pub(crate) fn check_framing_scanner(input: &[u8]) {
@@ -33,6 +37,12 @@ pub(crate) fn check_target_masking(target: &[u8]) {
 
 /// The output of the HTTP/2 filter does not depend on how its input is split.
 pub(crate) fn check_frame_filter(input: &[u8]) {
+    let (aliases, path) = (PathAliases::default(), [b"/?<", input].concat());
+    if let Some(alias) = aliases.add(&path) {
+        assert_eq!(alias.len(), path.len());
+        let resolved = aliases.resolve(&alias.try_into().expect("a valid path")).expect("an alias");
+        assert!(resolved.query().is_some_and(|it| it.starts_with("%3C")), "{resolved}");
+    }
     // Random bytes are rarely a frame, so the input is also used as a header block.
     let length = input.len().min(0xffff) as u16;
     let headers = [&[0][..], &length.to_be_bytes(), &[1, 4, 0, 0, 0, 1], input].concat();

@@ -10,10 +10,12 @@ mod deployment;
 mod diagnosis;
 mod fixture;
 mod forwarding;
+mod http2_clients;
 mod ingress;
 mod limits;
 mod manual;
 mod protocols;
+mod readiness;
 mod routes;
 mod status;
 
@@ -57,6 +59,8 @@ fn api_gateway_routes_requests() {
             protocols::large_uploads_pass_over_tls,
             protocols::websockets_pass_through,
             protocols::grpc_trailers_arrive_over_tls,
+            http2_clients::upload_completes_after_an_early_response,
+            http2_clients::unescaped_query_is_served_from_the_hpack_table,
         ]
     );
 }
@@ -75,6 +79,7 @@ fn api_gateway_does_not_trust_its_clients() {
             forwarding::only_trusted_hops_name_the_client,
             forwarding::proxy_protocol_names_the_client,
             forwarding::plain_requests_are_redirected_to_https,
+            forwarding::access_log_describes_the_client,
             limits::max_connections_applies_to_each_client,
         ]
     );

@@ -152,6 +152,7 @@ impl<R: RequestRecord> Exchange<R> {
         head.version = Version::HTTP_11;
         self.is_grpc = self.is_grpc && grpc::is_grpc(&head.headers);
         self.upload.stop_copying();
+        self.record_upload();
         self.deadlines.note_response_data();
         let content = if head.status == StatusCode::SWITCHING_PROTOCOLS {
             let Some((socket, unread)) = body.into_upgraded().filter(|_| switches_to_websocket)
@@ -178,7 +179,14 @@ impl<R: RequestRecord> Exchange<R> {
     fn fail(&mut self, outcome: Outcome) {
         self.record.fail(outcome);
         self.permit = None;
+        self.record_upload();
         self.upload.abort();
+    }
+
+    fn record_upload(&mut self) {
+        if let Some(bytes) = self.upload.read_bytes() {
+            self.record.set_request_bytes(bytes);
+        }
     }
 }
 
@@ -194,6 +202,7 @@ impl<R: RequestRecord> ResponseBody<R> {
     /// Releases the connection to the destination, after the response has ended normally.
     fn complete(&mut self) {
         self.exchange.record.complete();
+        self.exchange.record_upload();
         self.exchange.upload.detach();
         self.content = Content::Local(Bytes::new());
     }
@@ -231,7 +240,10 @@ impl<R: RequestRecord> Body for ResponseBody<R> {
             Content::Upstream(body) => body,
             Content::Broken(broken) => return Poll::Ready(Some(Err(*broken))),
             Content::Local(text) if text.is_empty() => return Poll::Ready(None),
-            Content::Local(text) => return Poll::Ready(Some(Ok(Frame::data(mem::take(text))))),
+            Content::Local(text) => {
+                exchange.record.add_response_bytes(text.len());
+                return Poll::Ready(Some(Ok(Frame::data(mem::take(text)))));
+            }
             Content::GrpcFailure(trailers) => {
                 let trailers = Frame::trailers(mem::take(&mut **trailers));
                 *content = Content::Local(Bytes::new());
@@ -263,6 +275,9 @@ impl<R: RequestRecord> Body for ResponseBody<R> {
             }
         };
         exchange.deadlines.note_response_data();
+        exchange
+            .record
+            .add_response_bytes(frame.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len));
         if let Some(trailers) = frame.as_ref().and_then(Frame::trailers_ref) {
             exchange.record.set_trailers(trailers);
         }

@@ -4,7 +4,9 @@
 //! that ordinary traffic never reaches it.
 
 mod coalesce;
+pub(crate) mod discard;
 pub mod filter;
+pub mod path_aliases;
 pub(crate) mod receive;
 pub(crate) mod send;
 

@@ -27,6 +27,11 @@ pub trait RequestRecord: Send + Unpin + 'static {
     /// Records that the client is ready for a part of the body that has not arrived.
     fn await_body(&mut self);
 
+    fn add_response_bytes(&mut self, bytes: usize);
+
+    /// Records how much of the request body has been read so far.
+    fn set_request_bytes(&mut self, bytes: u64);
+
     fn set_trailers(&mut self, trailers: &HeaderMap);
 
     /// Records that this proxy made the response or broke it off.

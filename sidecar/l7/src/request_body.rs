@@ -18,12 +18,15 @@ use bytes::Bytes;
 use h2::Reason;
 use hyper::body::{Body, Frame};
 use lictor_sidecar_base::outcome::{Class, Outcome};
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout},
+};
 
 use self::copy::{BodyCopy, BodyPrefix};
 use crate::{
     headers::remove_reserved_trailers,
-    http2::send::StallingBody,
+    http2::{receive::ReceivedBody, send::StallingBody},
     incoming::{BrokenBody, IncomingBody, Stall},
     session::OpenUpload,
 };
@@ -62,6 +65,9 @@ struct Upload {
     failure: Option<Outcome>,
     last_read: Option<Instant>,
     ended: Option<Instant>,
+    read_bytes: u64,
+    /// Takes the unread rest of an HTTP/2 body.
+    rest: Option<oneshot::Sender<Box<ReceivedBody>>>,
 }
 
 /// What the reader of the client's body is doing.
@@ -95,6 +101,8 @@ impl ClientBody {
                 failure: None,
                 last_read: None,
                 ended: None,
+                read_bytes: 0,
+                rest: None,
             }))
         })))
     }
@@ -167,6 +175,11 @@ impl ClientBody {
         self.0.lock()?.failure.take()
     }
 
+    /// Returns `None` without a body, and after [`Self::abort`] or [`Self::detach`].
+    pub(crate) fn read_bytes(&self) -> Option<u64> {
+        Some(self.0.lock()?.read_bytes)
+    }
+
     pub(crate) fn last_read(&self) -> Option<Instant> {
         self.0.lock()?.last_read
     }
@@ -189,6 +202,14 @@ impl UploadHandle {
             None | Some((_, Reader::NotStarted)) => UploadProgress::NotStarted,
             Some(_) => UploadProgress::Running,
         }
+    }
+
+    /// Returns a channel for the part of a running HTTP/2 upload that its destination will not read.
+    pub(crate) fn into_rest(self) -> Option<oneshot::Receiver<Box<ReceivedBody>>> {
+        let mut upload = self.lock().filter(|it| it.ended.is_none())?;
+        let (sender, receiver) = oneshot::channel();
+        upload.rest = Some(sender);
+        Some(receiver)
     }
 
     /// Counts the upload as stalled unless it waits for the client. Call this last in each poll of
@@ -241,6 +262,8 @@ impl Upload {
         let mut frame = ready!(self.source.poll_frame(cx));
         (self.reader, self.last_read) = (Reader::WaitsForDestination, Some(Instant::now()));
         self.note_end();
+        let data = frame.as_ref().and_then(|it| it.as_ref().ok()?.data_ref());
+        self.read_bytes += data.map_or(0, |it| it.len() as u64);
         if let Some(trailers) = frame.as_mut().and_then(|it| it.as_mut().ok()?.trailers_mut()) {
             remove_reserved_trailers(trailers);
         }
@@ -281,9 +304,10 @@ impl Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        if let IncomingBody::Http1(body) = std::mem::replace(&mut self.source, IncomingBody::Failed)
-        {
-            self.open.abandon(body);
+        match (std::mem::replace(&mut self.source, IncomingBody::Failed), self.rest.take()) {
+            (IncomingBody::Http1(body), _) => self.open.abandon(body),
+            (IncomingBody::Http2(body), Some(rest)) => drop(rest.send(body)),
+            _ => {}
         }
     }
 }

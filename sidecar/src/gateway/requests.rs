@@ -106,6 +106,7 @@ impl Handler<TrackedRequest> for GatewayRequests {
     fn begin_record(&self, head: &mut Parts) -> TrackedRequest {
         let mut record = TrackedRequest::begin(&self.source, head);
         record.telemetry.is_call = false;
+        record.telemetry.begin_at_edge(head);
         record
     }
 
@@ -223,6 +224,9 @@ impl GatewayRequests {
             .sender
             .resolve(&mut head.headers, hops, &self.sender_address)
             .map_err(bad_request)?;
+        if let Some(edge) = exchange.record.telemetry.edge() {
+            edge.client = client.address.ip();
+        }
         policies.jwt_providers.remove_payload_headers(&mut head.headers);
         normalize_request(head, &policies.normalization)
             .map_err(|error| Reply::Failure(normalization_refusal(error)))?;

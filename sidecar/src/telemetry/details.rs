@@ -1,6 +1,13 @@
 //! The properties of a request that appear in its log line and its span.
 
-use std::{fmt, net::SocketAddr, sync::Arc};
+use std::{
+    fmt,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use http::{Version, header, request::Parts};
 
 use crate::{metrics::requests::RouteMetrics, target::GatewayHop};
 
@@ -19,6 +26,38 @@ pub(super) struct RequestDetails {
     pub(super) gateway: Option<Arc<GatewayHop>>,
     /// The datacenter of the caller (inbound) or of the target (outbound), if it is another one.
     pub(super) peer_datacenter: Option<Arc<str>>,
+    pub(super) edge: Option<Box<EdgeDetails>>,
+}
+
+/// The additional fields in the access log of an ingress gateway or an API gateway.
+#[derive(Debug, Clone)]
+pub(crate) struct EdgeDetails {
+    /// The client behind the trusted hops.
+    pub(crate) client: IpAddr,
+    pub(super) version: Version,
+    pub(super) host: Option<InlineText<256>>,
+    pub(super) user_agent: Option<InlineText<256>>,
+    /// `None` without a body, and if the client has left before the response.
+    pub(crate) request_bytes: Option<u64>,
+    pub(crate) response_bytes: u64,
+    pub(super) time_to_headers: Option<Duration>,
+}
+
+impl EdgeDetails {
+    pub(super) fn new(client: IpAddr, request: &Parts) -> Box<Self> {
+        let [host, user_agent] = [header::HOST, header::USER_AGENT]
+            .map(|name| Some(InlineText::new(request.headers.get(name)?.as_bytes())));
+        let (request_bytes, response_bytes, time_to_headers) = Default::default();
+        Box::new(Self {
+            client,
+            version: request.version,
+            host,
+            user_agent,
+            request_bytes,
+            response_bytes,
+            time_to_headers,
+        })
+    }
 }
 
 impl RequestDetails {

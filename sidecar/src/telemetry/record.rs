@@ -7,7 +7,7 @@ use rand::RngExt as _;
 use uuid::fmt::Hyphenated;
 
 use super::{
-    details::{InlineText, NO_ROUTE, RequestDetails},
+    details::{EdgeDetails, InlineText, NO_ROUTE, RequestDetails},
     request_log::log_request,
     settings::RequestSource,
     span::{Span, SpanStart},
@@ -91,6 +91,7 @@ impl RequestRecord {
             destination: None,
             gateway: None,
             peer_datacenter: source.datacenter.clone(),
+            edge: None,
         };
         Self {
             source: Arc::clone(source),
@@ -108,6 +109,17 @@ impl RequestRecord {
             is_unmatched: false,
             is_call: true,
         }
+    }
+
+    /// Adds the fields of a gateway's access log, if that is enabled.
+    pub(crate) fn begin_at_edge(&mut self, request: &Parts) {
+        let RequestSource { telemetry, address, .. } = &*self.source;
+        self.details.edge =
+            telemetry.logs_every_request().then(|| EdgeDetails::new(address.ip(), request));
+    }
+
+    pub(crate) fn edge(&mut self) -> Option<&mut EdgeDetails> {
+        self.details.edge.as_deref_mut()
     }
 
     /// Selects the request's metrics. A request without a route needs a slower lookup by labels.
@@ -156,6 +168,9 @@ impl RequestRecord {
     /// Records the response headers. Replaces those of an earlier attempt.
     pub(crate) fn set_response(&mut self, status: StatusCode, headers: &HeaderMap) {
         self.status = Some(status);
+        if let Some(edge) = &mut self.details.edge {
+            edge.time_to_headers = Some(self.started.elapsed());
+        }
         self.grpc_status = parse_grpc_status(headers);
         let is_success = status.is_success() && self.grpc_status.is_none();
         let is_answer = match is_success {

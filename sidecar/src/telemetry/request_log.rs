@@ -1,6 +1,6 @@
 //! Writes the access log line of a request.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use lictor_runtime::log_throttle::LogThrottle;
 
@@ -25,13 +25,15 @@ pub(super) fn log_request(
     error: Option<&str>,
     now: Instant,
 ) {
-    let datacenter = details.peer_datacenter.as_deref();
+    let (datacenter, edge) = (details.peer_datacenter.as_deref(), details.edge.as_deref());
+    let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     macro_rules! line {
         ($level:ident, $requests:expr) => {
             tracing::$level!(
                 target: "lictor_sidecar::access",
                 side = source.side.as_str(),
                 src.addr = %source.address,
+                client = edge.map(|it| tracing::field::display(it.client)),
                 src.identity = source.identity.as_ref().map(tracing::field::display),
                 src.datacenter = datacenter.filter(|_| source.side == Side::Inbound),
                 dst.service = %details.service_name(&source.service),
@@ -42,9 +44,15 @@ pub(super) fn log_request(
                 route = details.route_name(),
                 method = %details.method,
                 path = %details.path,
+                host = edge.and_then(|it| it.host.as_ref()).map(ToString::to_string),
+                user_agent = edge.and_then(|it| it.user_agent.as_ref()).map(ToString::to_string),
+                protocol = edge.map(|it| tracing::field::debug(it.version)),
+                request_bytes = edge.and_then(|it| it.request_bytes),
+                response_bytes = edge.map(|it| it.response_bytes),
+                headers_ms = edge.and_then(|it| it.time_to_headers).map(milliseconds),
                 status = sample.status.map(|status| status.as_u16()),
                 grpc_status = sample.grpc_status,
-                duration_ms = u64::try_from(sample.duration.as_millis()).unwrap_or(u64::MAX),
+                duration_ms = milliseconds(sample.duration),
                 retries = sample.retries,
                 request_id = %details.request_id,
                 result = sample.result.as_str(),
@@ -83,8 +91,6 @@ fn line_level(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

@@ -99,3 +99,25 @@ pub(super) fn plain_requests_are_redirected_to_https(edge: &mut Edge) {
     }
     assert!(edge.blue.take_requests().is_empty());
 }
+
+pub(super) fn access_log_describes_the_client(edge: &mut Edge) {
+    let defaults = json!({ "Config": { "protocol": "http" }, "AccessLogs": { "Enabled": true } });
+    edge.mesh.write_entry("proxy-defaults", "global", defaults);
+    let client = edge.serve_blue("logged", json!({ "Clients": { "TrustedHops": 1 } }));
+    client.wait_for_outcome("GET /", "blue");
+    let headers = ["x-forwarded-for: 203.0.113.9", "user-agent: a status=500"];
+    client.connect().exchange("POST /logged", &headers, b"1234567").unwrap();
+    let line = eventually("the log line", || {
+        edge.gateway.process.log().lines().find(|it| it.contains("path=/logged")).map(str::to_owned)
+    });
+    for field in [
+        "client=203.0.113.9 ",
+        "shop.test",
+        "user_agent=\"a status=500\"",
+        "request_bytes=7 ",
+        "response_bytes=4 ",
+        "headers_ms=",
+    ] {
+        assert!(line.contains(field), "{field} in {line}");
+    }
+}

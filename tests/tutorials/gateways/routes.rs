@@ -69,6 +69,16 @@ pub(super) fn weights_are_relative(edge: &mut Edge) {
     let counts = client.count_outcomes(200, "GET /");
     // The range is five standard deviations to each side.
     assert!(counts.len() == 2 && (120..=180).contains(&counts["blue"]), "{counts:?}");
+
+    for (name, blue, expected) in
+        [("rollback", Value::Null, &["blue"][..]), ("unset", json!(0), &["blue", "green"])]
+    {
+        let services =
+            json!([{ "Name": "blue", "Weight": blue }, { "Name": "green", "Weight": 0 }]);
+        let client = edge.serve(name, json!({}), &[json!({ "Services": services })]);
+        client.wait_for_applications(expected);
+        assert_eq!(client.count_outcomes(40, "GET /").len(), expected.len(), "{name}");
+    }
 }
 
 pub(super) fn path_and_host_are_rewritten(edge: &mut Edge) {

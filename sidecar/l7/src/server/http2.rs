@@ -18,8 +18,12 @@ use lictor_sidecar_base::outcome::{Outcome, Side};
 use super::{Command, HttpServer, PendingResponse, socket::ClientSocket};
 use crate::{
     exchange::ResponseBody,
+    grpc::is_grpc,
     headers::{expects_continue, remove_hop_by_hop_headers},
-    http2::{filter::FrameFilter, send::BodySender, server_builder, wrap_socket},
+    http2::{
+        discard::discard, filter::FrameFilter, path_aliases::PathAliases, send::BodySender,
+        server_builder, wrap_socket,
+    },
     record::{ConnectionRecord, RequestRecord},
     request_body::{UploadHandle, UploadProgress},
     session::Session,
@@ -36,7 +40,9 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
         self.session.is_http2.store(true, SeqCst);
         let dispatcher = self.dispatcher();
         // A calling sidecar has already repaired its requests.
-        let filter = FrameFilter::for_client_frames(self.session.side == Side::Outbound);
+        let is_first_hop = self.session.side == Side::Outbound;
+        let aliases = is_first_hop.then(Arc::<PathAliases>::default);
+        let filter = FrameFilter::for_client_frames(is_first_hop).with_aliases(aliases.clone());
         let builder = server_builder(HEADER_LIMIT_FACTOR * dispatcher.max_header_bytes);
         let mut handshake = builder.handshake::<_, Bytes>(wrap_socket(socket, filter));
         let (mut connection, mut is_closing) = (None, self.session.is_retired.load(SeqCst));
@@ -50,10 +56,17 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
                 connection.graceful_shutdown();
             }
             while let Some((request, responder)) = ready!(connection.poll_accept(cx)?) {
-                let (head, body) = request.into_parts();
+                let (mut head, body) = request.into_parts();
+                if let Some(uri) = aliases.as_ref().and_then(|it| it.resolve(&head.uri)) {
+                    head.uri = uri;
+                }
+                // Proxies and gRPC clients handle the reset, and stop sending.
+                let discards_upload =
+                    is_first_hop && !body.is_end_stream() && !is_grpc(&head.headers);
                 let expects_continue = expects_continue(&head);
                 let (response, upload) = dispatcher.dispatch(head, body.into());
-                let stream = Stream { responder, response, upload, expects_continue };
+                let stream =
+                    Stream { responder, response, upload, expects_continue, discards_upload };
                 self.drain.connections.spawn(stream.serve(Arc::clone(self.session)));
             }
             Poll::Ready(Ok(()))
@@ -72,6 +85,7 @@ struct Stream<R> {
     response: PendingResponse<R>,
     upload: UploadHandle,
     expects_continue: bool,
+    discards_upload: bool,
 }
 
 impl<R: RequestRecord> Stream<R> {
@@ -80,19 +94,14 @@ impl<R: RequestRecord> Stream<R> {
             session.canceled_requests.fetch_add(1, SeqCst);
             return;
         };
-        let Self { mut responder, response: handler, upload, .. } = self;
-        drop((handler, upload));
-        let (mut head, mut body) = response.into_parts();
-        // A route may have added such a header, which HTTP/2 forbids.
-        remove_hop_by_hop_headers(&mut head.headers);
-        let is_empty = body.is_end_stream();
-        match responder.send_response(Response::from_parts(head, ()), is_empty) {
-            Ok(_) if is_empty => {}
-            Ok(stream) => {
-                let mut sender = BodySender::new(stream);
-                poll_fn(|cx| sender.poll_send(cx, &mut body)).await;
+        let Self { responder, response: handler, upload, discards_upload, .. } = self;
+        drop(handler);
+        match discards_upload.then_some(upload).and_then(UploadHandle::into_rest) {
+            // A client may finish its upload before it reads the response.
+            Some(rest) => {
+                Box::pin(async { tokio::join!(send(responder, response), discard(rest)) }).await.0
             }
-            Err(_) => responder.send_reset(Reason::INTERNAL_ERROR),
+            None => send(responder, response).await,
         }
     }
 
@@ -117,5 +126,23 @@ impl<R: RequestRecord> Stream<R> {
             drop(self.responder.send_informational(interim));
         }
         Poll::Pending
+    }
+}
+
+async fn send<R: RequestRecord>(
+    mut responder: SendResponse<Bytes>,
+    response: Response<ResponseBody<R>>,
+) {
+    let (mut head, mut body) = response.into_parts();
+    // A route may have added such a header, which HTTP/2 forbids.
+    remove_hop_by_hop_headers(&mut head.headers);
+    let is_empty = body.is_end_stream();
+    match responder.send_response(Response::from_parts(head, ()), is_empty) {
+        Ok(_) if is_empty => {}
+        Ok(stream) => {
+            let mut sender = BodySender::new(stream);
+            poll_fn(|cx| sender.poll_send(cx, &mut body)).await;
+        }
+        Err(_) => responder.send_reset(Reason::INTERNAL_ERROR),
     }
 }
