@@ -58,6 +58,10 @@ use crate::{
 
 /// Interval at which certificate files, prefetched key sets and busy ports are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// COMPAT: an older process has its health port on another address, so it closes that port instead
+/// of handing it over.
+const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const HANDOVER_TIME: Duration = Duration::from_secs(5);
 
 /// The listeners of a gateway.
 pub(crate) struct Gateway {
@@ -128,10 +132,16 @@ impl Gateway {
 
     /// Returns when [`Self::reconcile`] is due although the configuration has not changed.
     pub(crate) async fn wait_until_outdated(&mut self) {
+        let awaits_health_port = self.environment.state.started.elapsed() < HANDOVER_TIME
+            && self
+                .ports
+                .values()
+                .any(|it| it.mode == Mode::Health && it.sockets.first_error().is_some());
+        let interval = if awaits_health_port { HANDOVER_POLL_INTERVAL } else { POLL_INTERVAL };
         tokio::select! {
             _ = self.identities.changed() => {}
             _ = self.listener_leaves.changed() => {}
-            () = sleep(POLL_INTERVAL), if self.needs_polling => {}
+            () = sleep(interval), if self.needs_polling => {}
         }
     }
 

@@ -119,7 +119,9 @@ fn risk_finding(risk: &RebuildRisk) -> Finding {
                 "see docs/kubernetes/rebuild.md#keep-the-ca",
             );
         }
-        RebuildRisk::LostResources { datacenter } => return secondary_finding("proxies may lack the denies of", datacenter),
+        RebuildRisk::LostResources { datacenter } => {
+            return secondary_finding("proxies may lack the denies of", datacenter);
+        }
         RebuildRisk::Unknown => {
             ("the servers report an unknown risk".to_owned(), "use the CLI of the servers' version")
         }

@@ -198,15 +198,8 @@ async fn serve_tls(mut stream: TlsStream<TcpStream>) -> io::Result<()> {
         let mut connection = h2::server::handshake(stream).await.map_err(io::Error::other)?;
         while let Some(Ok((request, mut respond))) = connection.accept().await {
             let mut body = respond.send_response(Response::new(()), false).unwrap();
-            body.send_data(
-                Bytes::from(format!(
-                    "{text} {} {:?}",
-                    request.uri(),
-                    request.headers()["x-forwarded-proto"]
-                )),
-                true,
-            )
-            .unwrap();
+            let (uri, scheme) = (request.uri(), &request.headers()["x-forwarded-proto"]);
+            body.send_data(Bytes::from(format!("{text} {uri} {scheme:?}")), true).unwrap();
         }
         return Ok(());
     }
