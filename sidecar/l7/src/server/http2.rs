@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use h2::{Reason, server::SendResponse};
-use http::{Response, StatusCode};
+use http::{Response, StatusCode, response::Parts};
 use hyper::body::Body as _;
 use lictor_api::error::chain;
 use lictor_copy::OpenConnectionGuard;
@@ -96,13 +96,17 @@ impl<R: RequestRecord> Stream<R> {
         };
         let Self { responder, response: handler, upload, discards_upload, .. } = self;
         drop(handler);
-        match discards_upload.then_some(upload).and_then(UploadHandle::into_rest) {
-            // A client may finish its upload before it reads the response.
-            Some(rest) => {
-                Box::pin(async { tokio::join!(send(responder, response), discard(rest)) }).await.0
-            }
-            None => send(responder, response).await,
-        }
+        let rest = discards_upload.then_some(upload).and_then(UploadHandle::into_rest);
+        let (head, body) = response.into_parts();
+        let mut sending = send_head(responder, head, body.is_end_stream()).zip(Some(body));
+        // A client may finish its upload before it reads the response.
+        let mut discarding = rest.map(|rest| Box::pin(discard(rest)));
+        poll_fn(|cx| {
+            sending.take_if(|(sender, body)| sender.poll_send(cx, body).is_ready());
+            discarding.take_if(|it| it.as_mut().poll(cx).is_ready());
+            if sending.is_none() && discarding.is_none() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 
     /// Returns `None` if the client has canceled the request.
@@ -129,20 +133,15 @@ impl<R: RequestRecord> Stream<R> {
     }
 }
 
-async fn send<R: RequestRecord>(
+/// Returns `None` if no body follows.
+fn send_head(
     mut responder: SendResponse<Bytes>,
-    response: Response<ResponseBody<R>>,
-) {
-    let (mut head, mut body) = response.into_parts();
+    mut head: Parts,
+    is_empty: bool,
+) -> Option<BodySender> {
     // A route may have added such a header, which HTTP/2 forbids.
     remove_hop_by_hop_headers(&mut head.headers);
-    let is_empty = body.is_end_stream();
-    match responder.send_response(Response::from_parts(head, ()), is_empty) {
-        Ok(_) if is_empty => {}
-        Ok(stream) => {
-            let mut sender = BodySender::new(stream);
-            poll_fn(|cx| sender.poll_send(cx, &mut body)).await;
-        }
-        Err(_) => responder.send_reset(Reason::INTERNAL_ERROR),
-    }
+    let sent = responder.send_response(Response::from_parts(head, ()), is_empty);
+    let stream = sent.inspect_err(|_| responder.send_reset(Reason::INTERNAL_ERROR)).ok()?;
+    (!is_empty).then(|| BodySender::new(stream))
 }
