@@ -103,8 +103,7 @@ pub(super) fn all_commands() -> Vec<Command> {
     let backup = script.state.ca.as_deref().unwrap().clone();
     script.commands.push(Command::Ca(Box::new(CaCommand::Recover(backup))));
     let joined = ReplicationCommand::SetDatacenter { name: "dc3".to_owned(), is_known: true };
-    let awaited = ReplicationCommand::AwaitSecondary { name: "dc3".to_owned(), is_awaited: true };
-    script.commands.extend([joined, awaited].map(|it| Command::Replication(Box::new(it))));
+    script.commands.push(Command::Replication(Box::new(joined)));
     let ca = script.state.ca.as_deref().unwrap().clone();
     script.commands.push(Command::Ca(Box::new(CaCommand::RenewRoot {
         replaces: "first".into(),
@@ -112,6 +111,8 @@ pub(super) fn all_commands() -> Vec<Command> {
         config: ca.config,
         signing_key: ca.signing_key,
     })));
+    let awaited = ReplicationCommand::AwaitSecondary { name: "dc3".to_owned(), is_awaited: true };
+    script.commands.push(Command::Replication(Box::new(awaited)));
     script.commands
 }
 
