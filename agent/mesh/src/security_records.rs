@@ -49,6 +49,11 @@ pub fn digest(state: &State, datacenter: &str) -> u64 {
     })
 }
 
+/// Returns whether an operator of `datacenter` has written a restricting entry.
+pub fn has_entries_of(state: &State, datacenter: &str) -> bool {
+    operator_entries(state, |of| of == datacenter).next().is_some()
+}
+
 /// Returns the entries as the operators of the selected datacenters have written them.
 fn operator_entries(
     state: &State,

@@ -20,7 +20,7 @@ pub enum IncompleteState {
          persists, run lictor doctor"
     )]
     Rebuilding(String),
-    #[error("the servers have lost custom resources of datacenter {0}; run lictor doctor")]
+    #[error("the servers may have lost custom resources of datacenter {0}; run lictor doctor")]
     LostResources(String),
     #[error(
         "Kubernetes has not confirmed the data of this server since its start; if this \

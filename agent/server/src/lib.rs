@@ -148,6 +148,7 @@ pub struct Server {
     sidecar_reports: Mutex<sidecar_reports::SidecarReportStore>,
     traffic: traffic::Traffic,
     startup_check: watch::Sender<rebuild::StartupCheck>,
+    has_asked_secondaries: watch::Sender<bool>,
     /// Limits the number of concurrent snapshot downloads.
     snapshot_download_permits: Arc<Semaphore>,
     /// Allows one snapshot restore at a time. The lock is held until the restore ends, even if the
@@ -175,6 +176,7 @@ impl Server {
             sidecar_reports: Mutex::default(),
             traffic: traffic::Traffic::default(),
             startup_check: watch::Sender::new(rebuild::StartupCheck::Pending),
+            has_asked_secondaries: watch::Sender::default(),
             snapshot_download_permits: Arc::new(Semaphore::new(
                 snapshots::MAX_CONCURRENT_DOWNLOADS as usize,
             )),

@@ -122,7 +122,7 @@ impl peer_server::Peer for PeerService {
         let consensus = self.server.consensus();
         let last_contact = consensus.last_contact();
         Ok(Response::new(v1::StandingResponse {
-            has_checked_state: self.server.startup_check() == crate::rebuild::StartupCheck::Done,
+            has_checked_state: self.server.has_checked_state(),
             has_data: consensus.has_data(),
             term: consensus.term(),
             last_index: consensus.last_index(),

@@ -6,11 +6,11 @@ pub mod secondaries;
 mod startup;
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
 };
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use lictor_api::types::rebuild::RebuildRisk;
 use lictor_auth::kubernetes::Kubernetes;
 use lictor_core::state::{State, WatchSet};
@@ -38,16 +38,22 @@ pub enum StartupCheck {
 pub struct RebuildMonitor {
     startup: watch::Sender<StartupCheck>,
     has_asked_secondaries: watch::Sender<bool>,
+    /// Whether a checkpoint vouches for the secondaries' resources, or the user has waived that.
+    has_checkpoint: AtomicBool,
     /// The index of a state that awaits no cluster. Thousands of streams ask about the same state.
     complete_index: AtomicU64,
     checkpoint_risk: ArcSwapOption<RebuildRisk>,
     ca_risk: ArcSwapOption<RebuildRisk>,
-    secondary_risk: ArcSwapOption<RebuildRisk>,
+    secondary_risks: ArcSwap<Vec<RebuildRisk>>,
 }
 
 impl Server {
     pub(crate) fn startup_check(&self) -> StartupCheck {
         *self.startup_check.borrow()
+    }
+
+    pub(crate) fn has_checked_state(&self) -> bool {
+        self.startup_check() == StartupCheck::Done && *self.has_asked_secondaries.borrow()
     }
 }
 
@@ -57,15 +63,16 @@ impl RebuildMonitor {
         if !has_kubernetes {
             server.startup_check.send_replace(StartupCheck::Done);
         }
-        let (has_asked_secondaries, complete_index, checkpoint_risk, ca_risk, secondary_risk) =
+        let (has_checkpoint, complete_index, checkpoint_risk, ca_risk, secondary_risks) =
             Default::default();
         Self {
             startup: server.startup_check.clone(),
-            has_asked_secondaries,
+            has_asked_secondaries: server.has_asked_secondaries.clone(),
+            has_checkpoint,
             complete_index,
             checkpoint_risk,
             ca_risk,
-            secondary_risk,
+            secondary_risks,
         }
     }
 
@@ -91,9 +98,8 @@ impl RebuildMonitor {
     }
 
     pub fn risks(&self) -> Vec<RebuildRisk> {
-        let risks = [&self.checkpoint_risk, &self.ca_risk, &self.secondary_risk]
-            .map(|it| it.load().as_deref().cloned());
-        risks.into_iter().flatten().collect()
+        let risks = [&self.checkpoint_risk, &self.ca_risk].map(|it| it.load().as_deref().cloned());
+        risks.into_iter().flatten().chain(self.secondary_risks.load().iter().cloned()).collect()
     }
 
     /// Never returns.

@@ -34,6 +34,9 @@ fn start() -> [Member; 2] {
     let primary = Member::primary(&json!({}));
     let secondary = primary.secondary("dc2", &json!({}));
     sync(&secondary, "allow");
+    eventually("the record of the operator", || {
+        primary.agent.process.log().contains("operator recorded").then_some(())
+    });
     [primary, secondary]
 }
 
@@ -46,9 +49,6 @@ fn assert_waits(primary: &Member) {
 #[test]
 fn older_primary_decides_nothing_until_the_secondary_has_rebuilt() {
     let [mut primary, secondary] = start();
-    eventually("the record of dc2", || {
-        primary.agent.process.log().contains("datacenter recorded").then_some(())
-    });
     let (data, older) = (primary.data_dir(), primary.agent.dir().join("older"));
     primary.kill();
     tools::must("cp", &["-a", data.to_str().unwrap(), older.to_str().unwrap()]);
@@ -100,4 +100,35 @@ fn restored_primary_waits_until_it_has_the_resource_or_the_secondary_is_removed(
     assert_waits(&primary);
     primary.must_run(&format!("force-leave -wan -prune {node}.dc2"));
     primary.wait_for_status(DECISION, 200);
+}
+
+#[test]
+fn restarted_primary_waits_for_a_silent_secondary() {
+    let [mut primary, mut secondary] = start();
+    secondary.kill();
+    primary.restart();
+    primary.wait_for_logged_warning(&["proxies wait for them"]);
+    assert_waits(&primary);
+    eventually("the finding", || {
+        json!(primary.findings()).to_string().contains("dc2: it does not respond").then_some(())
+    });
+    secondary.restart();
+    primary.wait_for_status(DECISION, 200);
+}
+
+#[test]
+fn snapshot_makes_only_a_new_cluster_wait_for_a_silent_secondary() {
+    let [mut primary, mut secondary] = start();
+    primary.must_run("snapshot save older.snap");
+    secondary.kill();
+    primary.must_run("snapshot restore older.snap");
+    assert!(primary.allows("db"));
+
+    primary.wipe();
+    primary.must_run("snapshot restore older.snap");
+    assert_waits(&primary);
+    primary.must_run("force-leave -wan -prune unknown.dc2");
+    primary.wait_for_status(DECISION, 200);
+    primary.restart();
+    assert!(primary.allows("db"));
 }

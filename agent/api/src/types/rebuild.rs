@@ -55,7 +55,7 @@ pub struct RebuildStatus {
     pub position: Option<StatePosition>,
     /// The Kubernetes clusters that have a heartbeat check, by name.
     pub clusters: BTreeMap<String, RebuildState>,
-    /// The secondary datacenters with custom resources that the servers have lost. All proxies wait.
+    /// The secondaries with custom resources that the servers may have lost. All proxies wait.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub awaited_secondaries: BTreeSet<String>,
     /// Needs `operator:read`.
@@ -103,6 +103,10 @@ pub enum RebuildRisk {
     },
     /// A secondary has revealed the loss of its custom resources too late for proxies to wait.
     LostResources {
+        datacenter: String,
+    },
+    /// An awaited secondary does not respond.
+    SilentSecondary {
         datacenter: String,
     },
     /// A risk that a newer server reports.

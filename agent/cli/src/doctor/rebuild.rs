@@ -24,15 +24,21 @@ pub(super) fn findings(status: &Evidence<RebuildStatus>, has_operator: bool) -> 
         findings.push(Finding::new(Verdict::Broken, SUBJECT, text, CHECK_OPERATOR));
     }
     findings.extend(clusters.iter().filter_map(|(cluster, state)| cluster_finding(cluster, state)));
+    let responds = |name: &&String| {
+        !risks.contains(&RebuildRisk::SilentSecondary { datacenter: (*name).clone() })
+    };
     findings.extend(
-        awaited_secondaries.iter().map(|name| secondary_finding("all proxies wait for", name)),
+        awaited_secondaries
+            .iter()
+            .filter(responds)
+            .map(|name| secondary_finding("all proxies wait for", name)),
     );
     findings
 }
 
 fn secondary_finding(effect: &str, datacenter: &str) -> Finding {
     let text = format!(
-        "{effect} datacenter {datacenter}: the servers have lost changes to its custom resources"
+        "{effect} datacenter {datacenter}: the servers may have lost changes to its custom resources"
     );
     let fix = format!(
         "restore the newest snapshot, run `{FOLLOW_COMMAND}` in {datacenter}, and check that its \
@@ -121,6 +127,17 @@ fn risk_finding(risk: &RebuildRisk) -> Finding {
         }
         RebuildRisk::LostResources { datacenter } => {
             return secondary_finding("proxies may lack the denies of", datacenter);
+        }
+        RebuildRisk::SilentSecondary { datacenter } => {
+            let text = format!(
+                "all proxies wait for datacenter {datacenter}: it does not respond, so the servers \
+                 cannot confirm that they have its custom resources"
+            );
+            let fix = format!(
+                "reconnect it; if the servers' data is current, you can instead run `lictor \
+                 force-leave -wan -prune NODE.{datacenter}` for each of its servers"
+            );
+            return Finding::new(Verdict::Broken, SUBJECT, text, fix);
         }
         RebuildRisk::Unknown => {
             ("the servers report an unknown risk".to_owned(), "use the CLI of the servers' version")

@@ -18,7 +18,9 @@ pub(super) async fn fetch_rebuild_wait(client: &Client) -> Option<String> {
         ));
     }
     if let Some(datacenter) = status.awaited_secondaries.first() {
-        return Some(format!("the servers have lost custom resources of datacenter {datacenter}"));
+        return Some(format!(
+            "the servers may have lost custom resources of datacenter {datacenter}"
+        ));
     }
     let mut risks = status.risks.iter();
     risks

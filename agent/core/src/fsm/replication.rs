@@ -40,13 +40,15 @@ pub enum ReplicationCommand {
     SetDatacenter { name: String, is_known: bool },
     /// Begin or end the wait for the custom resources of a secondary.
     AwaitSecondary { name: String, is_awaited: bool },
+    /// Record whether a secondary has a Kubernetes operator.
+    SetOperator { name: String, has_operator: bool },
 }
 
 impl ReplicationCommand {
     pub(super) fn feature_level(&self) -> u32 {
         match self {
             Self::SetDatacenter { .. } => KNOWN_DATACENTERS_LEVEL,
-            Self::AwaitSecondary { .. } => REBUILD_LEVEL,
+            Self::AwaitSecondary { .. } | Self::SetOperator { .. } => REBUILD_LEVEL,
             _ => REPLICATION_LEVEL,
         }
     }
@@ -86,15 +88,18 @@ pub(super) fn apply(
         ReplicationCommand::SetDatacenter { name, is_known } => {
             if !is_known {
                 Arc::make_mut(&mut state.cluster.awaited_secondaries).remove(&name);
+                Arc::make_mut(&mut state.cluster.kubernetes_secondaries).remove(&name);
             }
             return set_member(&mut state.cluster.known_datacenters, name, is_known);
         }
-        ReplicationCommand::AwaitSecondary { name, is_awaited } => {
-            // The removal of a known datacenter is the way to end a wait for a lost one.
-            if is_awaited {
-                Arc::make_mut(&mut state.cluster.known_datacenters).insert(name.clone());
-            }
-            return set_member(&mut state.cluster.awaited_secondaries, name, is_awaited);
+        ReplicationCommand::AwaitSecondary { name, is_awaited: true } => {
+            return Response::Applied(state.cluster.await_secondary(&name));
+        }
+        ReplicationCommand::AwaitSecondary { name, is_awaited: false } => {
+            return set_member(&mut state.cluster.awaited_secondaries, name, false);
+        }
+        ReplicationCommand::SetOperator { name, has_operator } => {
+            return set_member(&mut state.cluster.kubernetes_secondaries, name, has_operator);
         }
         ReplicationCommand::RecordAcls { primary, position, has_tokens } => {
             // Otherwise anyone could bootstrap a management token after a promotion.
@@ -163,7 +168,8 @@ fn is_applicable(state: &State, command: &ReplicationCommand) -> bool {
         ReplicationCommand::Detach => follows,
         ReplicationCommand::BeginEpoch { .. }
         | ReplicationCommand::SetDatacenter { .. }
-        | ReplicationCommand::AwaitSecondary { .. } => true,
+        | ReplicationCommand::AwaitSecondary { .. }
+        | ReplicationCommand::SetOperator { .. } => true,
     }
 }
 

@@ -239,6 +239,12 @@ fn commit_restore(
     if state.cluster.feature_level >= REBUILD_LEVEL {
         kubernetes::mark_heartbeats(state, change, &replaced);
         kubernetes::keep_remote_intentions(state, change, &replaced, &saved);
+        // Only the cluster that has saved the snapshot knows the secondaries' later changes.
+        if saved.cluster.id != state.cluster.id {
+            for name in saved.cluster.kubernetes_secondaries.iter() {
+                state.cluster.await_secondary(name);
+            }
+        }
     }
     state.refresh_virtual_addresses(change);
     change.link_inputs.affects_all = true;

@@ -22,7 +22,10 @@ pub struct Cluster {
     /// The other datacenters that have joined, and that no operator has removed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub known_datacenters: Arc<BTreeSet<String>>,
-    /// The secondaries with custom resources that this primary has lost. All proxies wait for them.
+    /// The secondaries that follow this primary and have a Kubernetes operator.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub kubernetes_secondaries: Arc<BTreeSet<String>>,
+    /// The secondaries with custom resources that this primary may have lost. All proxies wait.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub awaited_secondaries: Arc<BTreeSet<String>>,
 }
@@ -51,6 +54,12 @@ impl Cluster {
             Some(epoch) => Some(epoch.id),
             None => self.epochs.is_empty().then_some(0),
         }
+    }
+
+    /// The removal of a known datacenter is the way to end the wait for a lost one.
+    pub(crate) fn await_secondary(&mut self, name: &str) -> bool {
+        Arc::make_mut(&mut self.known_datacenters).insert(name.to_owned());
+        Arc::make_mut(&mut self.awaited_secondaries).insert(name.to_owned())
     }
 
     /// Starts an epoch for all changes after `last_change`. The first epoch also covers the past.

@@ -2,8 +2,15 @@
 //!
 //! The primary may have no operator and no checkpoint, so the secondary's copy is the evidence. Data
 //! is lost only while a server is down, so each server asks until a secondary has confirmed it.
+//!
+//! INVARIANT: if a secondary with an operator is silent, a starting server needs a checkpoint or a
+//! running peer. Without them, all proxies wait for that secondary.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use lictor_api::{
@@ -17,14 +24,19 @@ use lictor_core::{
     fsm::{Command, ReplicationCommand},
     state::{State, WatchSet},
 };
-use lictor_mesh::{rebuild, security_records::digest};
+use lictor_mesh::{
+    rebuild,
+    security_records::{digest, has_entries_of},
+};
 use lictor_runtime::pool;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{RETRY_INTERVAL, RebuildMonitor};
+use super::{
+    CHECK_INTERVAL, RETRY_INTERVAL, RebuildMonitor, StartupCheck, startup::continues_checked_peer,
+};
 use crate::{Server, ServerError};
 
-/// A primary must start without its secondaries.
+/// A secondary counts as silent after this time.
 const STARTUP_WAIT: Duration = Duration::from_secs(4);
 /// Sidecars follow older data after a minute. A later wait would only keep a new deny from them.
 const LAST_HOLD: Duration = Duration::from_secs(45);
@@ -39,6 +51,8 @@ enum Comparison {
     Protected,
     /// The resources differ, and the proxies do not wait.
     Lost,
+    /// The secondary has not responded.
+    Silent,
 }
 
 /// Returns a secondary's response to its primary.
@@ -63,41 +77,52 @@ impl RebuildMonitor {
         is_primary: bool,
     ) {
         let [startup_end, last_hold] = [STARTUP_WAIT, LAST_HOLD].map(|it| Instant::now() + it);
-        let (mut servers, mut confirmed) = (forwarder.servers().changes(), BTreeSet::new());
+        let (mut servers, mut confirmed) = (forwarder.servers().changes(), BTreeMap::new());
         loop {
-            let cluster = server.store().snapshot().cluster.clone();
-            let mut names = BTreeSet::from_iter(forwarder.servers().datacenters());
-            names.extend(cluster.known_datacenters.iter().cloned());
-            names
-                .retain(|it| is_primary && it != forwarder.datacenter() && !confirmed.contains(it));
-            names.extend(cluster.awaited_secondaries.iter().cloned());
+            let names = due_secondaries(server, forwarder, is_primary, &confirmed);
             let has_served = *self.has_asked_secondaries.borrow();
             let is_starting = !has_served && Instant::now() < startup_end;
             let deadline =
                 if is_starting { startup_end } else { Instant::now() + RESPONSE_TIMEOUT };
             let results = join_all(names.iter().map(|name| async move {
-                let description = timeout_at(deadline, ask(forwarder, name)).await.ok()??;
+                let Ok(Some(description)) = timeout_at(deadline, ask(forwarder, name)).await else {
+                    return Ok(Comparison::Silent);
+                };
                 let follows =
                     is_primary && description.followed_datacenter == forwarder.datacenter();
                 let copy = description.custom_resources.filter(|_| follows);
-                Some(compare(server, name, copy, !has_served || Instant::now() < last_hold).await)
+                record_operator(server, name, copy.is_some()).await;
+                compare(server, name, copy, !has_served || Instant::now() < last_hold).await
             }))
             .await;
-            let (mut is_settled, mut lost) = (true, None);
-            for (name, result) in names.into_iter().zip(results) {
+            let (mut is_settled, mut risks) = (true, Vec::new());
+            for (datacenter, result) in names.into_iter().zip(results) {
                 match result {
-                    None => is_settled &= Instant::now() >= startup_end,
-                    Some(Ok(Comparison::Confirmed)) => drop(confirmed.insert(name)),
-                    Some(Ok(Comparison::Protected)) => {}
-                    Some(Ok(Comparison::Lost)) => lost = Some(name),
-                    Some(Err(error)) => {
-                        tracing::debug!(%error, datacenter = name, "failed to compare the custom resources");
+                    Ok(Comparison::Confirmed) => drop(confirmed.insert(datacenter, Instant::now())),
+                    Ok(Comparison::Protected) => {}
+                    Ok(Comparison::Lost) => risks.push(RebuildRisk::LostResources { datacenter }),
+                    Ok(Comparison::Silent) => {
+                        is_settled &= has_served
+                            || confirmed.contains_key(&datacenter)
+                            || Instant::now() >= startup_end
+                                && self.start_without(server, &datacenter).await.unwrap_or(false);
+                        if server
+                            .store()
+                            .snapshot()
+                            .cluster
+                            .awaited_secondaries
+                            .contains(&datacenter)
+                        {
+                            risks.push(RebuildRisk::SilentSecondary { datacenter });
+                        }
+                    }
+                    Err(error) => {
+                        tracing::debug!(%error, datacenter, "failed to compare the custom resources");
                         is_settled = false;
                     }
                 }
             }
-            self.secondary_risk
-                .store(lost.map(|datacenter| Arc::new(RebuildRisk::LostResources { datacenter })));
+            self.secondary_risks.store(Arc::new(risks));
             if is_settled {
                 self.has_asked_secondaries.send_replace(true);
             }
@@ -107,6 +132,77 @@ impl RebuildMonitor {
             sleep(MIN_POLL_INTERVAL).await;
         }
     }
+
+    /// Begins the wait for a silent secondary if necessary. Returns false if that is undecided.
+    async fn start_without(&self, server: &Server, name: &str) -> Result<bool, ServerError> {
+        let cluster = server.store().snapshot().cluster.clone();
+        if !cluster.kubernetes_secondaries.contains(name)
+            || cluster.awaited_secondaries.contains(name)
+            || self.has_checkpoint.load(Relaxed)
+            || continues_checked_peer(server).await?
+        {
+            return Ok(true);
+        }
+        // The checkpoint may still arrive.
+        if server.startup_check() == StartupCheck::Pending {
+            return Ok(false);
+        }
+        // A server that was cut off from running peers must not make their proxies wait.
+        server.barrier(Consistency::Consistent).await?;
+        if !continues_checked_peer(server).await? {
+            set_awaited(server, name, true).await?;
+        }
+        Ok(true)
+    }
+}
+
+/// A confirmed secondary is asked again, because it can gain or lose its operator.
+fn due_secondaries(
+    server: &Server,
+    forwarder: &Forwarder,
+    is_primary: bool,
+    confirmed: &BTreeMap<String, Instant>,
+) -> BTreeSet<String> {
+    let state = server.store().snapshot();
+    let cluster = &state.cluster;
+    let has_new_operator =
+        |name: &str| !cluster.kubernetes_secondaries.contains(name) && has_entries_of(&state, name);
+    let is_due = |name: &str| {
+        confirmed.get(name).is_none_or(|at| {
+            server.is_leader() && (at.elapsed() >= CHECK_INTERVAL || has_new_operator(name))
+        })
+    };
+    let mut names = &*cluster.known_datacenters | &cluster.kubernetes_secondaries;
+    names.extend(forwarder.servers().datacenters());
+    names.retain(|it| is_primary && it != forwarder.datacenter() && is_due(it));
+    names.extend(cluster.awaited_secondaries.iter().cloned());
+    names
+}
+
+async fn record_operator(server: &Server, name: &str, has_operator: bool) {
+    let cluster = server.store().snapshot().cluster.clone();
+    if cluster.feature_level >= REBUILD_LEVEL
+        && cluster.kubernetes_secondaries.contains(name) != has_operator
+    {
+        let command = ReplicationCommand::SetOperator { name: name.to_owned(), has_operator };
+        // The leader repeats a failed attempt.
+        if server.propose(Command::Replication(Box::new(command))).await.is_ok() {
+            tracing::info!(datacenter = name, has_operator, "secondary's operator recorded");
+        }
+    }
+}
+
+async fn set_awaited(server: &Server, name: &str, is_awaited: bool) -> Result<(), ServerError> {
+    let command = ReplicationCommand::AwaitSecondary { name: name.to_owned(), is_awaited };
+    server.propose(Command::Replication(Box::new(command))).await?;
+    match is_awaited {
+        true => tracing::warn!(
+            datacenter = name,
+            "the state may lack custom resources of a secondary; proxies wait for them, see lictor doctor"
+        ),
+        false => tracing::info!(datacenter = name, "proxies no longer wait for the secondary"),
+    }
+    server.barrier(Consistency::Consistent).await
 }
 
 async fn ask(forwarder: &Arc<Forwarder>, datacenter: &str) -> Option<v1::Description> {
@@ -148,16 +244,7 @@ async fn compare(
     // A secondary that accepts the primary loses the entries too, until its operators write them.
     let is_awaited = if was_awaited { differs || copy.is_rebuilding } else { differs && may_hold };
     if is_awaited != was_awaited {
-        let command = ReplicationCommand::AwaitSecondary { name: name.to_owned(), is_awaited };
-        server.propose(Command::Replication(Box::new(command))).await?;
-        server.barrier(Consistency::Consistent).await?;
-        match is_awaited {
-            true => tracing::warn!(
-                datacenter = name,
-                "the state lacks custom resources of a secondary; proxies wait for them, see lictor doctor"
-            ),
-            false => tracing::info!(datacenter = name, "proxies no longer wait for the secondary"),
-        }
+        set_awaited(server, name, is_awaited).await?;
     }
     Ok(match is_lost(&state) {
         false => Comparison::Confirmed,

@@ -4,7 +4,11 @@
 //! has passed this check, or an operator. The server reads the checkpoint itself, because proxies can
 //! reconnect before the operator does.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use lictor_api::{
@@ -46,6 +50,8 @@ impl RebuildMonitor {
         let mut check = Check { server, datacenter, is_required, has_asked_operators: false };
         loop {
             let checkpoint = read_checkpoint(kubernetes).await;
+            let has_position = checkpoint.as_ref().is_ok_and(|it| it.position.is_some());
+            self.has_checkpoint.store(has_position || !is_required, Relaxed);
             let result = check.judge(&checkpoint).await;
             let error = checkpoint.err();
             let risk = match &result {
@@ -120,8 +126,8 @@ fn has_operator(server: &Server) -> bool {
     clusters.values().any(|it| *it == RebuildState::Synced || it.holds_all_proxies())
 }
 
-/// Makes a rolling restart independent of Kubernetes.
-async fn continues_checked_peer(server: &Server) -> Result<bool, ServerError> {
+/// Makes a rolling restart independent of Kubernetes, and of the secondaries.
+pub(super) async fn continues_checked_peer(server: &Server) -> Result<bool, ServerError> {
     let peers = server.peers().servers.to_try(&server.peers().datacenter);
     let mut statuses =
         FuturesUnordered::from_iter(peers.iter().map(|it| request_raft_status(server, it)));

@@ -67,6 +67,7 @@ variants! { replication, REPLICATION, ReplicationCommand:
     ReplicationCommand::BeginEpoch { .. } => "Replication.BeginEpoch",
     ReplicationCommand::SetDatacenter { .. } => "Replication.SetDatacenter",
     ReplicationCommand::AwaitSecondary { .. } => "Replication.AwaitSecondary",
+    ReplicationCommand::SetOperator { .. } => "Replication.SetOperator",
 }
 variants! { observed_calls, OBSERVED_CALLS, ObservedCallsCommand:
     ObservedCallsCommand::Record { .. } => "ObservedCalls.Record",

@@ -113,6 +113,8 @@ pub(super) fn all_commands() -> Vec<Command> {
     })));
     let awaited = ReplicationCommand::AwaitSecondary { name: "dc3".to_owned(), is_awaited: true };
     script.commands.push(Command::Replication(Box::new(awaited)));
+    let operator = ReplicationCommand::SetOperator { name: "dc3".to_owned(), has_operator: true };
+    script.commands.push(Command::Replication(Box::new(operator)));
     script.commands
 }
 
