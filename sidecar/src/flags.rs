@@ -392,6 +392,9 @@ fn config_with_servers(
                 directory.unwrap_or(Path::new(""))
             )
         })?;
+    if directory == of_pod && of_pod.is_some() {
+        servers.state_file = servers.state_file.map(StateFile::in_memory);
+    }
     let in_pod = |address: SocketAddr| pod.then_some(address);
     let annotations = proxy.annotations_file.or_else(|| pod.then(|| pod_file(ANNOTATIONS_FILE)));
     let upstreams = match annotations {

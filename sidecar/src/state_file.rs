@@ -1,14 +1,17 @@
 //! The file in which a proxy saves its configuration and its keys: a SHA-256 checksum, followed by
-//! a [`SavedState`]. All functions block.
+//! a [`SavedState`]. Its functions block, unless they say otherwise.
 //!
-//! INVARIANT: while a proxy runs, a second file ties the state to the current boot. A disk that turns
-//! read-only cannot record that the state is outdated, so only a clean stop removes that tie.
+//! INVARIANT: while a proxy runs, a second file ties the state to a [`Lease`]. The state is valid
+//! only while that lease exists, or after a clean stop has removed the tie.
+
+mod lease;
 
 use std::{
     fs::{self, File},
-    io::{self, Read as _},
+    io,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
@@ -16,21 +19,36 @@ use lictor_api::{mesh::v1::SavedState, names::prefix};
 use lictor_runtime::files;
 use prost::Message as _;
 
+use self::lease::Lease;
+
 /// Twice the limit of a configuration.
 const MAX_FILE_BYTES: u64 = 128 << 20;
-/// A file that cannot be deleted gets a marker in each of these, which may be on other disks.
-const MARKER_DIRECTORIES: [&str; 2] = ["/var/tmp", "/dev/shm"];
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+const LEASE_DIRECTORY: &str = "/dev/shm";
 
 #[derive(Debug, Clone)]
-pub struct StateFile(PathBuf);
+pub struct StateFile {
+    path: PathBuf,
+    lease_directory: PathBuf,
+    lease: Arc<Mutex<Option<Lease>>>,
+}
 
 impl StateFile {
+    fn at(directory: &Path, proxy: &str) -> Self {
+        let path = directory.join(file_name(proxy));
+        Self { path, lease_directory: LEASE_DIRECTORY.into(), lease: Arc::default() }
+    }
+
+    /// Keeps the lease beside a file that is in memory itself.
+    #[must_use]
+    pub fn in_memory(self) -> Self {
+        Self { lease_directory: self.path.with_file_name("."), ..self }
+    }
+
     /// Creates the directory if necessary. `proxy` distinguishes the proxies that share it.
     pub fn new(directory: &Path, proxy: &str) -> io::Result<Self> {
         files::create_private_directory(directory)?;
         rustix::fs::access(directory, rustix::fs::Access::WRITE_OK)?;
-        Ok(Self(directory.join(file_name(proxy))))
+        Ok(Self::at(directory, proxy))
     }
 
     /// Uses `given`, or else the first directory of systemd's `StateDirectory=`. Only an unusable
@@ -44,9 +62,8 @@ impl StateFile {
         let listed = std::env::var_os("STATE_DIRECTORY").unwrap_or_default();
         let first = std::env::split_paths(&listed).find(|it| it.is_absolute());
         Ok(first.and_then(|directory| {
-            // A file in a read-only directory must still be marked when it becomes outdated.
-            let existing =
-                || Some(Self(directory.join(file_name(proxy)))).filter(|it| it.0.exists());
+            // A file in a read-only directory must still lose its lease when it becomes outdated.
+            let existing = || Some(Self::at(&directory, proxy)).filter(|it| it.path.exists());
             Self::new(&directory, proxy).ok().or_else(existing)
         }))
     }
@@ -54,15 +71,16 @@ impl StateFile {
     /// Returns the file of another proxy in the same directory.
     #[must_use]
     pub fn sibling(&self, proxy: &str) -> Self {
-        Self(self.0.with_file_name(file_name(proxy)))
+        let path = self.path.with_file_name(file_name(proxy));
+        Self { path, lease: Arc::default(), ..self.clone() }
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.0
+        &self.path
     }
 
     pub fn read(&self) -> io::Result<Option<SavedState>> {
-        let found = match fs::symlink_metadata(&self.0) {
+        let found = match fs::symlink_metadata(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             found => found?,
         };
@@ -71,92 +89,95 @@ impl StateFile {
             return Err(io::Error::other("it belongs to another user"));
         }
         let is_plausible = found.is_file() && found.len() <= MAX_FILE_BYTES;
-        let bytes = if is_plausible { fs::read(&self.0)? } else { Vec::new() };
+        let bytes = if is_plausible { fs::read(&self.path)? } else { Vec::new() };
         let state = decode(&bytes).ok_or_else(|| io::Error::other("it is damaged"))?;
-        if self.markers()?.iter().any(|it| it.exists()) {
-            return Err(io::Error::other("it is outdated, and could not be deleted"));
-        }
-        if self.tied_boot()?.is_some_and(|it| Some(it) != fs::read(BOOT_ID).ok()) {
+        if self.lease_file().try_exists()? && self.tied_lease().is_none() {
             return Err(io::Error::other(
-                "it may be outdated, because no clean stop preceded the reboot",
+                "it may be outdated, after a failed write or a reboot without a clean stop",
             ));
         }
         Ok(Some(state))
     }
 
-    /// Returns the size. A failed write deletes the file, which is outdated then.
-    pub(crate) fn write(&self, state: &SavedState) -> io::Result<usize> {
-        let bytes = encode(state);
-        let write = || {
-            if self.tied_boot()? != Some(fs::read(BOOT_ID)?) {
-                self.remove()?;
-                self.tie_to_boot()?;
-            }
-            files::write_atomically(&self.0, &bytes)
-        };
-        write().map(|()| bytes.len()).or_else(|error| self.remove().and(Err(error)))
+    /// Returns the ID of a valid lease. Call this before you read the state for [`Self::write`], so
+    /// that a later revocation covers that state. Does not block.
+    pub(crate) fn take_lease(&self) -> io::Result<u128> {
+        let mut held = self.held_lease();
+        let lease = held.take().filter(Lease::is_valid);
+        Ok(held.insert(lease.map_or_else(|| Lease::create(&self.lease_directory), Ok)?).id)
+    }
+
+    /// Invalidates the file, and a write that is under way. Does not block.
+    pub(crate) fn revoke_lease(&self) {
+        if let Some(lease) = self.held_lease().take() {
+            lease.revoke();
+        }
+    }
+
+    /// Returns the size. After an error, the caller must remove the outdated file.
+    pub(crate) fn write(&self, state: &SavedState, lease: u128) -> io::Result<usize> {
+        let (bytes, tied) = (encode(state), self.tied_lease());
+        if tied.as_ref().is_none_or(|it| it.id != lease) {
+            tied.into_iter().for_each(Lease::revoke);
+            self.delete()?;
+            self.tie_to(lease)?;
+        }
+        files::write_atomically(&self.path, &bytes).map(|()| bytes.len())
     }
 
     /// Call this before the proxy gets any update. An error means that it must not start.
     pub(crate) fn open(&self) -> io::Result<()> {
-        match self.0.exists() && !self.boot_file().exists() {
-            true => self.tie_to_boot().or_else(|_| fs::remove_file(&self.0)),
+        *self.held_lease() = self.tied_lease();
+        match self.path.exists() && !self.lease_file().exists() {
+            true => self.take_lease().and_then(|id| self.tie_to(id)).or_else(|_| self.remove()),
             false => Ok(()),
         }
     }
 
     /// Makes a valid state usable after a reboot. The proxy must apply no more updates.
     pub(crate) fn close(&self) -> io::Result<()> {
-        if matches!(self.read(), Ok(Some(_))) && self.tied_boot()?.is_some() {
-            fs::remove_file(self.boot_file())?;
+        if matches!(self.read(), Ok(Some(_))) && self.lease_file().exists() {
+            fs::remove_file(self.lease_file())?;
         }
+        self.revoke_lease();
         Ok(())
     }
 
-    fn boot_file(&self) -> PathBuf {
-        self.0.with_extension("boot")
-    }
-
-    fn tie_to_boot(&self) -> io::Result<()> {
-        files::write_atomically(&self.boot_file(), &fs::read(BOOT_ID)?)
-    }
-
-    fn tied_boot(&self) -> io::Result<Option<Vec<u8>>> {
-        match fs::read(self.boot_file()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some),
-        }
-    }
-
+    /// The file is invalid even after an error.
     pub(crate) fn remove(&self) -> io::Result<()> {
-        match fs::remove_file(&self.0) {
-            Ok(()) => File::open(self.0.with_file_name("."))?.sync_all(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(_) if !self.0.exists() => Ok(()),
-            Err(error) => {
-                let mark =
-                    |path: PathBuf| path.exists() || files::write_atomically(&path, &[]).is_ok();
-                Err(match self.markers()?.map(mark).contains(&true) {
-                    true => error,
-                    false => io::Error::other(format!(
-                        "{error}; the file is outdated, so delete it before the next start"
-                    )),
-                })
-            }
+        self.revoke_lease();
+        self.tied_lease().into_iter().for_each(Lease::revoke);
+        self.delete()
+    }
+
+    fn delete(&self) -> io::Result<()> {
+        match fs::remove_file(&self.path) {
+            Ok(()) => File::open(self.path.with_file_name("."))?.sync_all(),
+            Err(_) if matches!(self.path.try_exists(), Ok(false)) => Ok(()),
+            Err(error) => Err(error),
         }
     }
 
-    /// The names derive from the checksum, so only a reader of the file can know them.
-    fn markers(&self) -> io::Result<[PathBuf; 2]> {
-        let mut checksum = [0; 16];
-        File::open(&self.0)?.read_exact(&mut checksum)?;
-        let name = format!("lictor-outdated-{:032x}", u128::from_be_bytes(checksum));
-        Ok(MARKER_DIRECTORIES.map(|directory| Path::new(directory).join(&name)))
+    fn held_lease(&self) -> MutexGuard<'_, Option<Lease>> {
+        self.lease.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lease_file(&self) -> PathBuf {
+        self.path.with_extension("lease")
+    }
+
+    fn tie_to(&self, lease: u128) -> io::Result<()> {
+        files::write_atomically(&self.lease_file(), &lease.to_be_bytes())
+    }
+
+    fn tied_lease(&self) -> Option<Lease> {
+        let id = fs::read(self.lease_file()).ok()?.try_into().ok()?;
+        Lease::find(&self.lease_directory, u128::from_be_bytes(id))
     }
 
     /// Takes the right to write. Returns `None` while another process has it.
     pub(crate) fn try_lock(&self) -> io::Result<Option<File>> {
-        let lock = files::create_private_file(&self.0.with_extension("lock"))?;
+        let lock = files::create_private_file(&self.path.with_extension("lock"))?;
         match lock.try_lock() {
             Ok(()) => Ok(Some(lock)),
             Err(fs::TryLockError::WouldBlock) => Ok(None),
@@ -189,69 +210,62 @@ mod tests {
     #[test]
     fn file_is_private_and_detects_any_damage() {
         let directory = tempfile::tempdir().unwrap();
-        let file = StateFile::new(directory.path(), &"../web".repeat(99)).unwrap();
+        let file = StateFile::new(directory.path(), &"../web".repeat(99)).unwrap().in_memory();
         let state = SavedState { proxy_id: "web".to_owned(), ..<_>::default() };
-        file.write(&state).unwrap();
+        file.write(&state, file.take_lease().unwrap()).unwrap();
         assert_eq!(file.read().unwrap(), Some(state));
         assert_eq!(
-            (file.0.parent(), file.0.metadata().unwrap().mode() & 0o777),
+            (file.path.parent(), file.path.metadata().unwrap().mode() & 0o777),
             (Some(directory.path()), 0o600)
         );
-        let bytes = fs::read(&file.0).unwrap();
+        let bytes = fs::read(&file.path).unwrap();
         for at in 0..bytes.len() {
             for damaged in [&bytes[..at], &[&bytes[..at], &[!bytes[at]], &bytes[at + 1..]].concat()]
             {
-                fs::write(&file.0, damaged).unwrap();
+                fs::write(&file.path, damaged).unwrap();
                 assert!(file.read().is_err(), "{at}");
             }
         }
     }
 
     #[test]
-    fn only_a_closed_file_survives_a_reboot() {
+    fn file_needs_its_lease_or_a_clean_stop() {
         for (steps, is_usable) in [
-            ("write open", true),
-            ("write close reboot open", true),
-            ("write reboot open", false),
-            ("write close reboot open reboot", false),
-            ("write reboot open close", false),
-            ("write reboot open write", true),
+            ("lease write restart", true),
+            ("lease write close reboot restart", true),
+            ("lease write reboot restart", false),
+            ("lease write close reboot restart reboot", false),
+            ("lease write reboot restart close", false),
+            ("lease write reboot restart lease write", true),
+            // The disk stalls.
+            ("lease write revoke restart", false),
+            ("lease write restart revoke restart", false),
+            ("lease revoke write restart", false),
+            ("lease write revoke lease close restart", false),
+            ("lease write revoke lease write restart", true),
         ] {
-            let directory = tempfile::tempdir().unwrap();
-            let file = StateFile::new(directory.path(), "web").unwrap();
+            let [disk, memory] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+            let start = || StateFile {
+                lease_directory: memory.path().into(),
+                ..StateFile::at(disk.path(), "web")
+            };
+            let (mut file, mut lease) = (start(), 0);
             for step in steps.split(' ') {
-                let done = match step {
-                    "write" => file.write(&SavedState::default()).map(drop),
-                    "open" => file.open(),
-                    "close" => file.close(),
-                    _ if file.boot_file().exists() => fs::write(file.boot_file(), "earlier"),
-                    _ => Ok(()),
-                };
-                done.unwrap();
+                match step {
+                    "lease" => lease = file.take_lease().unwrap(),
+                    "write" => drop(file.write(&SavedState::default(), lease).unwrap()),
+                    "revoke" => file.revoke_lease(),
+                    "close" => file.close().unwrap(),
+                    "reboot" => fs::remove_dir_all(&memory).and(fs::create_dir(&memory)).unwrap(),
+                    _ => {
+                        file = start();
+                        file.open().unwrap();
+                    }
+                }
             }
             assert_eq!(matches!(file.read(), Ok(Some(_))), is_usable, "{steps}");
+            file.close().unwrap();
+            assert_eq!(fs::read_dir(&memory).unwrap().count(), 0, "{steps}");
         }
-    }
-
-    #[test]
-    fn marked_file_is_ignored() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = StateFile::new(directory.path(), "web").unwrap();
-        file.write(&SavedState { proxy_id: format!("{directory:?}"), ..<_>::default() }).unwrap();
-        let [_, marker] = file.markers().unwrap();
-        fs::write(&marker, "").unwrap();
-        let read = file.read();
-        fs::remove_file(marker).unwrap();
-        assert!(read.unwrap_err().to_string().contains("outdated"));
-    }
-
-    #[test]
-    fn failed_write_leaves_no_outdated_state() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = StateFile::new(directory.path(), "web").unwrap();
-        file.write(&SavedState::default()).unwrap();
-        fs::create_dir(file.0.with_extension("state.new")).unwrap();
-        file.write(&SavedState::default()).unwrap_err();
-        assert_eq!(file.read().unwrap(), None);
     }
 }

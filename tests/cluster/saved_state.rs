@@ -172,9 +172,9 @@ fn state_directory_survives_a_reboot_until_the_token_is_rejected() {
     let saved = "grep -l svc/api state/*.state | wc -l; grep -l svc/legacy state/*.state | wc -l";
     mesh.client.wait_for_output(saved, "4\n2");
     mesh.deny_guest_and_kill_server();
-    mesh.client.assert_output("find state -name '*.boot' | wc -l", "5", 1);
+    mesh.client.assert_output("find state -name '*.lease' | wc -l", "5", 1);
     mesh.for_each_proxy(|mesh, name| mesh.client.process(name).signal(Signal::SIGTERM));
-    mesh.client.wait_for_output("find state -name '*.boot'", "");
+    mesh.client.wait_for_output("find state -name '*.lease'", "");
     mesh.client.machine.kill();
     mesh.for_each_proxy(Mesh::restart_proxy);
     mesh.client.machine.relaunch();
@@ -184,9 +184,9 @@ fn state_directory_survives_a_reboot_until_the_token_is_rejected() {
     mesh.restart_proxy("web");
     mesh.wait_for_log("web", "it belongs to another proxy or token");
     mesh.token = token;
-    mesh.client.machine.stdout("echo earlier | tee state/*web*.boot");
+    mesh.client.machine.stdout("echo earlier | tee state/*web*.lease");
     mesh.restart_proxy("web");
-    mesh.wait_for_log("web", "no clean stop preceded the reboot");
+    mesh.wait_for_log("web", "a reboot without a clean stop");
     mesh.client.machine.stdout("truncate -s -1 state/*web*.state");
     mesh.restart_proxy("web");
     mesh.wait_for_log("web", "it is damaged");

@@ -1,7 +1,7 @@
 //! Keeps the saved state of a proxy up to date, in its file and in its client agent.
 //!
 //! INVARIANT: before the proxy applies an update that can remove an allow, the file is rewritten or
-//! deleted. Only a disk that takes longer than [`MAX_UPDATE_DELAY`] lets the update go first.
+//! deleted. If the disk takes longer than [`MAX_UPDATE_DELAY`], the file loses its lease instead.
 //!
 //! The agent records the configuration by itself, so it needs only the certificates.
 
@@ -140,10 +140,14 @@ impl<'a> Saver<'a> {
 
     async fn wait_until_written(&self) {
         let (wanted, mut written) = (self.content.borrow().restrictions, self.written.subscribe());
-        if self.config.state_file.is_some() && !self.state.replaced.is_cancelled() {
-            let is_late =
-                timeout(MAX_UPDATE_DELAY, written.wait_for(|it| *it >= wanted)).await.is_err();
-            self.state.is_file_outdated.fetch_or(is_late, Relaxed);
+        if let Some(file) = &self.config.state_file
+            && !self.state.replaced.is_cancelled()
+            && timeout(MAX_UPDATE_DELAY, written.wait_for(|it| *it >= wanted)).await.is_err()
+        {
+            file.revoke_lease();
+            self.state.is_file_outdated.store(true, Relaxed);
+            // The running write has lost its lease too, so it must be repeated.
+            self.content.send_modify(|_| {});
         }
     }
 
@@ -165,9 +169,12 @@ impl<'a> Saver<'a> {
             let restrictions = content.borrow_and_update().restrictions;
             certificates.mark_unchanged();
             let is_deferred = size > LARGE_FILE_BYTES && !pause.is_elapsed();
+            let lease = file.take_lease();
             let (file, state) = (file.clone(), if is_deferred { None } else { self.encode() });
-            let stored =
-                spawn_blocking(move || (store(&file, &mut lock, state.as_ref()), lock, file)).await;
+            let stored = spawn_blocking(move || {
+                (store(&file, &mut lock, state.as_ref(), lease), lock, file)
+            })
+            .await;
             let Ok((result, held, file)) = stored else { return };
             if let (Err(error), false) = (&result, is_failing) {
                 tracing::warn!(%error, path = ?file.path(), "failed to save the state, so a restart may need the servers");
@@ -290,13 +297,16 @@ fn store(
     file: &StateFile,
     lock: &mut Option<File>,
     state: Option<&v1::SavedState>,
+    lease: io::Result<u128>,
 ) -> io::Result<usize> {
     if lock.is_none() {
         *lock = file.try_lock().or_else(|error| file.remove().and(Err(error)))?;
     }
     match (lock, state) {
         (None, _) => Ok(0),
-        (_, Some(state)) => file.write(state),
+        (_, Some(state)) => lease
+            .and_then(|it| file.write(state, it))
+            .or_else(|error| file.remove().and(Err(error))),
         (_, None) => file.remove().map(|()| 0),
     }
 }
