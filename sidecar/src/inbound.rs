@@ -363,7 +363,7 @@ impl Inbound {
             let reason = "the service's max_inbound_connections limit is reached";
             return Err(Outcome::because(Class::TooMany, reason));
         };
-        self.group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
+        self.group.admit(lictor_copy::Work::Transfer)?;
         Ok(counted)
     }
 

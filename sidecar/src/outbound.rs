@@ -275,7 +275,7 @@ impl Outbound {
             );
             return Err(Outcome::because(Class::TooMany, reason));
         };
-        self.group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
+        self.group.admit(lictor_copy::Work::Transfer)?;
         Ok(counted)
     }
 

@@ -147,7 +147,14 @@ impl Capacity {
     /// Returns by how much the client of `entry`, and all clients, exceed their limits.
     fn excess(&self, entry: &Entry) -> [Amount; 2] {
         let own = entry.client.usage.amount().minus(self.client_limit(entry.share));
-        [own, self.total.amount().minus(self.limit)]
+        // Busy connections are never closed, so heavy clients must leave room for the others.
+        let reserved = if self.is_heavy(entry) { self.limit.part(8) } else { Amount::default() };
+        [own, self.total.amount().minus(self.limit.minus(reserved))]
+    }
+
+    /// The connections of a proxy belong to many clients.
+    fn is_heavy(&self, entry: &Entry) -> bool {
+        !entry.share.is_proxy && !entry.client.usage.amount().minus(self.limit.part(8)).is_zero()
     }
 
     /// Evicts connections other than `newcomer` until the limits hold. Returns false, and evicts
@@ -161,8 +168,7 @@ impl Capacity {
             phase: Phase::from_number(entry.phase.load(Relaxed)),
             quiet_time: Duration::from_micros(now.saturating_sub(entry.since.load(Relaxed))),
             is_of_newcomer: Arc::ptr_eq(&entry.client, &newcomer.client),
-            is_of_proxy: entry.share.is_proxy,
-            is_of_heavy_client: !entry.client.usage.amount().minus(self.limit.part(8)).is_zero(),
+            is_of_heavy_client: self.is_heavy(entry),
             is_closing: entry.evicted.is_cancelled(),
         });
         let victims = choose_victims(candidates.collect(), self.excess(newcomer), self.limit);
@@ -197,6 +203,11 @@ impl Connection {
     ) -> Result<Charge, Outcome> {
         let mut charge = Charge { connection: Arc::clone(self), bytes: 0 };
         charge.resize(bytes, now).map(|()| charge)
+    }
+
+    /// Returns the network that counts as the client.
+    pub fn client(&self) -> IpAddr {
+        self.address
     }
 
     /// Records that the connection has made progress, and what it does now.

@@ -31,6 +31,12 @@ pub struct Outcome {
     pub reason: Option<String>,
 }
 
+impl From<MemoryPressure> for Outcome {
+    fn from(refusal: MemoryPressure) -> Self {
+        Self::because(Class::MemoryPressure, refusal)
+    }
+}
+
 impl Outcome {
     pub fn new(class: Class) -> Self {
         Self { class, cause: FailureCause::Unknown, reason: None }

@@ -131,6 +131,7 @@ pub(crate) struct MemoryBudgetShare {
     /// Whether `SO_RCVBUF` was set, which turns off the kernel's automatic tuning.
     is_fixed: bool,
     stall: Option<StalledConnectionGuard>,
+    first_stall: Option<Instant>,
 }
 
 impl MemoryBudgetShare {
@@ -151,7 +152,8 @@ impl MemoryBudgetShare {
     pub(crate) fn register_stall(&mut self, group: Group, waker: &Waker) {
         let bytes =
             self.entry.bytes + self.kept + MAX_TCP_SEGMENT_BYTES.saturating_sub(self.unsent);
-        self.stall = Some(StalledConnectionGuard::begin(group, bytes, Instant::now(), waker));
+        self.stall =
+            Some(StalledConnectionGuard::begin(group, bytes, &mut self.first_stall, waker));
     }
 
     /// Records that `total` bytes have been read from the source, and that `kept` of them are still

@@ -25,6 +25,7 @@ mod budget;
 mod limit;
 mod lost_peer;
 mod origin_tls;
+pub mod pacing;
 mod pipe;
 mod public_tls;
 mod stalls;
@@ -35,8 +36,8 @@ pub use lost_peer::LostPeerDetector;
 pub use origin_tls::OriginTlsStream;
 pub use public_tls::PublicTlsStream;
 pub use stalls::{
-    CONNECTION_BYTES, Group, MemoryPressure, OpenConnectionGuard, StalledConnectionGuard,
-    stalled_bytes,
+    CONNECTION_BYTES, Group, MemoryPressure, OpenConnectionGuard, StalledConnectionGuard, Work,
+    is_memory_tight, stalled_bytes,
 };
 pub use tls::{HEADER_BYTES, TlsStream};
 

@@ -1,11 +1,16 @@
-//! The buffer sizes of HTTP connections and streams. They are smaller if memory is scarce.
+//! The buffer sizes of HTTP connections and streams. They are smaller if memory is scarce, which
+//! depends on the memory limit, or tight, which depends on the number of slow readers.
 
 use std::{
     io, mem,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
 
-use lictor_copy::memory_limit;
+use lictor_copy::{
+    is_memory_tight, memory_limit,
+    pacing::{ReceiveBuffer, SMALL_WRITE_BYTES},
+};
 use lictor_sidecar_base::count::{ConnectionCounter, ConnectionGuard};
 use socket2::SockRef;
 use tokio::{io::ReadBuf, net::TcpStream};
@@ -25,6 +30,8 @@ pub(crate) const REQUEST_READ_BYTES: usize = 64 << 10;
 const SMALL_READ_BYTES: usize = 8 << 10;
 /// One connection gets large reads for each such part of scarce memory.
 const MEMORY_PER_LARGE_READER: usize = 8 << 20;
+/// The buffers toward a slow reader, and hyper's other buffers of the same request.
+const SMALL_BUFFERS_BYTES: usize = 32 << 10;
 
 static LARGE_READERS: ConnectionCounter = ConnectionCounter::new();
 
@@ -49,7 +56,7 @@ pub(crate) fn stream_window_bytes() -> usize {
 
 /// Returns the bytes that wait for a slow reader before their source is paused.
 pub(crate) fn send_buffer_bytes() -> usize {
-    scaled(64 << 10)
+    if is_memory_tight() { SMALL_WRITE_BYTES } else { scaled(64 << 10) }
 }
 
 /// Returns the estimated memory of a stalled body: a full window, and as much again for the buffers
@@ -58,27 +65,50 @@ pub(crate) fn stalled_body_bytes() -> usize {
     2 * window_bytes()
 }
 
+/// Returns the estimated memory of a stalled body with `received_bytes` of unread data.
+pub(crate) fn paced_body_bytes(received_bytes: usize) -> usize {
+    received_bytes + if is_memory_tight() { SMALL_BUFFERS_BYTES } else { window_bytes() }
+}
+
+/// Tells the body of an HTTP/1 connection about the read buffers of its socket.
+#[derive(Debug, Default)]
+pub(crate) struct ReadMemory(AtomicUsize);
+
+impl ReadMemory {
+    pub(crate) fn set(&self, buffer: &ReceiveBuffer, limit: &ReadLimit) {
+        let grown = if limit.has_grown { window_bytes() } else { 0 };
+        self.0.store(buffer.paced_bytes().map_or(0, |bytes| bytes + grown), Relaxed);
+    }
+
+    pub(crate) fn stalled_body_bytes(&self) -> usize {
+        match self.0.load(Relaxed) {
+            0 => stalled_body_bytes(),
+            bytes => paced_body_bytes(bytes),
+        }
+    }
+}
+
 /// Keeps the kernel from growing the buffers of an HTTP/1 connection to megabytes. An HTTP/2
 /// connection needs no such limit, because it is always read and its streams share its buffers.
-pub(crate) fn limit_socket_buffers(socket: &TcpStream) {
-    // These calls fail only on a closed socket, or on one that lacks the option.
-    let socket = SockRef::from(socket);
-    if memory_limit() < AUTOTUNING_MEMORY_BYTES {
-        // The kernel doubles the size.
-        drop(socket.set_recv_buffer_size(window_bytes() / 2));
-    }
+pub(crate) fn limit_socket_buffers(socket: &TcpStream) -> ReceiveBuffer {
     if is_memory_scarce() {
-        drop(socket.set_tcp_notsent_lowat(SCARCE_UNSENT_BYTES));
+        // This fails only on a closed socket, or on one that lacks the option.
+        drop(SockRef::from(socket).set_tcp_notsent_lowat(SCARCE_UNSENT_BYTES));
+    }
+    match memory_limit() < AUTOTUNING_MEMORY_BYTES {
+        true => ReceiveBuffer::fixed(socket, window_bytes()),
+        false => ReceiveBuffer::default(),
     }
 }
 
 /// Limits the reads of an HTTP/1 connection. hyper doubles its read buffer whenever a read fills it,
 /// and its own limit for that buffer must leave room for the largest headers.
 ///
-/// If memory is scarce, only some connections get large reads, and the others keep small buffers.
+/// If memory is scarce, only some connections get large reads. While it is tight, none does.
 #[derive(Debug, Default)]
 pub(crate) struct ReadLimit {
     large_reads: Option<ConnectionGuard<'static>>,
+    has_grown: bool,
 }
 
 impl ReadLimit {
@@ -89,10 +119,9 @@ impl ReadLimit {
         buffer: &mut ReadBuf<'_>,
         read: impl FnOnce(&mut ReadBuf<'_>) -> Poll<io::Result<()>>,
     ) -> Poll<io::Result<()>> {
-        let limit = match (is_memory_scarce(), &self.large_reads) {
-            (true, None) => SMALL_READ_BYTES,
-            _ => usual_limit,
-        };
+        let is_small = is_memory_tight() || is_memory_scarce() && self.large_reads.is_none();
+        let limit = if is_small { SMALL_READ_BYTES } else { usual_limit };
+        self.has_grown |= buffer.remaining() > 2 * SMALL_MESSAGE_BYTES;
         if buffer.remaining() < limit {
             return read(buffer);
         }
@@ -100,7 +129,7 @@ impl ReadLimit {
         ready!(read(&mut part))?;
         let (count, is_full) = (part.filled().len(), part.remaining() == 0);
         buffer.advance(count);
-        if is_full && limit == SMALL_READ_BYTES {
+        if is_full && is_small && !is_memory_tight() {
             self.large_reads = LARGE_READERS.add(memory_limit() / MEMORY_PER_LARGE_READER);
         }
         Poll::Ready(Ok(()))

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use h2::Reason;
 use http::{HeaderMap, Method, Response, StatusCode, Version, header, request::Parts};
 use hyper::body::{Body, Frame};
+use lictor_copy::{Work, is_memory_tight};
 use lictor_sidecar_base::outcome::{Class, Outcome};
 
 use crate::{
@@ -20,13 +21,13 @@ use crate::{
     grpc,
     headers::{has_other_transfer_coding, is_websocket, mark_websocket, remove_hop_by_hop_headers},
     http2::send::StallingBody,
-    incoming::{BrokenBody, IncomingBody},
+    incoming::{BrokenBody, IncomingBody, SMALL_BODY_BYTES},
     limits::RequestPermit,
     pool::UpstreamBody,
     record::RequestRecord,
     reply,
     request_body::ClientBody,
-    session::{RunningRequest, Session, Tunnel},
+    session::{Role, RunningRequest, Session, Tunnel},
 };
 
 /// The error codes that a destination's reset keeps, because gRPC maps each to a status of its own.
@@ -46,6 +47,16 @@ pub struct Exchange<R> {
     is_grpc: bool,
     is_head: bool,
     is_websocket: bool,
+    admission: Admission,
+}
+
+/// When a request can be refused for lack of memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Admission {
+    /// A GET has no effect, so it can be refused once its response turns out to be large.
+    Download,
+    Upload,
+    Small,
 }
 
 /// The body of a response to the client.
@@ -70,8 +81,14 @@ impl<R: RequestRecord> Exchange<R> {
         head: &Parts,
         body: IncomingBody,
     ) -> Box<Self> {
+        let admission = match body.has_ended() {
+            true if head.method == Method::GET => Admission::Download,
+            false if is_memory_tight() && may_be_large(&head.headers) => Admission::Upload,
+            _ => Admission::Small,
+        };
         Box::new(Self {
             record,
+            admission,
             upload: ClientBody::new(body, || running.session.open_upload()),
             deadlines: Deadlines::default(),
             permit: None,
@@ -85,6 +102,24 @@ impl<R: RequestRecord> Exchange<R> {
 
     pub fn session(&self) -> &Arc<Session> {
         &self.running.session
+    }
+
+    /// Fails if slow readers leave no memory for the request.
+    pub fn admit(&self) -> Result<(), Outcome> {
+        match self.admission {
+            Admission::Download if !self.is_websocket => Ok(()),
+            Admission::Download | Admission::Upload => self.admit_transfer(),
+            Admission::Small => Ok(self.session().group.admit(Work::Request)?),
+        }
+    }
+
+    fn admit_transfer(&self) -> Result<(), Outcome> {
+        let is_public = self.session().role() == Role::Gateway;
+        Ok(self.session().group.admit(if is_public {
+            Work::PublicTransfer
+        } else {
+            Work::Transfer
+        })?)
     }
 
     pub fn is_first_on_connection(&self) -> bool {
@@ -146,6 +181,14 @@ impl<R: RequestRecord> Exchange<R> {
             let outcome = Outcome::because(Class::UpstreamReset, reason);
             return self.reject_with_status(outcome, Some(StatusCode::BAD_GATEWAY));
         }
+        if is_memory_tight()
+            && self.admission == Admission::Download
+            && !body.has_ended()
+            && may_be_large(&head.headers)
+            && let Err(refusal) = self.admit_transfer()
+        {
+            return self.reject(refusal, None);
+        }
         let switches_to_websocket = self.is_websocket && is_websocket(&head.headers);
         remove_hop_by_hop_headers(&mut head.headers);
         // An HTTP/1.0 application must not downgrade the client's connection.
@@ -188,6 +231,11 @@ impl<R: RequestRecord> Exchange<R> {
             self.record.set_request_bytes(bytes);
         }
     }
+}
+
+fn may_be_large(headers: &HeaderMap) -> bool {
+    let length = headers.get(header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+    length.is_none_or(|bytes: u64| bytes > SMALL_BODY_BYTES)
 }
 
 fn is_bodiless(status: StatusCode) -> bool {

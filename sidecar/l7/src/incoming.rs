@@ -7,6 +7,7 @@ use std::{
     error::Error as _,
     io,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Instant,
 };
@@ -18,10 +19,14 @@ use lictor_api::error::chain;
 use lictor_copy::{Group, MemoryPressure, StalledConnectionGuard};
 use lictor_sidecar_base::outcome::{Class, Outcome};
 
-use crate::{buffers::stalled_body_bytes, http2::receive::ReceivedBody};
+use crate::{
+    buffers::{ReadMemory, paced_body_bytes},
+    http2::{receive::ReceivedBody, window::Demand},
+};
 
 /// An HTTP/1 body with at most this many remaining bytes is not counted.
-const SMALL_BODY_BYTES: u64 = 32 << 10;
+pub(crate) const SMALL_BODY_BYTES: u64 = 32 << 10;
+const ROUNDING_BYTES: usize = 16 << 10;
 
 /// The error of a forwarded body that did not reach its end.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
@@ -56,17 +61,15 @@ impl From<Incoming> for IncomingBody {
     }
 }
 
-impl From<RecvStream> for IncomingBody {
-    fn from(stream: RecvStream) -> Self {
+impl IncomingBody {
+    pub(crate) fn from_http2(stream: RecvStream, demand: &Arc<Demand>) -> Self {
         if stream.is_end_stream() {
             Self::Ended
         } else {
-            Self::Http2(Box::new(ReceivedBody::new(stream)))
+            Self::Http2(Box::new(ReceivedBody::new(stream, demand)))
         }
     }
-}
 
-impl IncomingBody {
     pub(crate) fn has_ended(&self) -> bool {
         matches!(self, Self::Ended)
     }
@@ -113,17 +116,18 @@ impl IncomingBody {
     }
 
     /// Returns the estimated memory of the body while its reader is stalled.
-    fn stalled_bytes(&mut self, cx: &mut Context<'_>) -> usize {
+    fn stalled_bytes(&mut self, cx: &mut Context<'_>, socket: Option<&ReadMemory>) -> usize {
         match self {
             Self::Http1(body) => {
                 let is_small = body.size_hint().upper().is_some_and(|it| it <= SMALL_BODY_BYTES);
-                if is_small { 0 } else { stalled_body_bytes() }
+                socket.filter(|_| !is_small).map_or(0, ReadMemory::stalled_body_bytes)
             }
             // A few frames can keep much larger buffers alive. Rounding keeps the estimate from
             // changing with every frame.
             Self::Http2(body) => match body.receive(cx) {
                 0 => 0,
-                buffered => stalled_body_bytes().min(4 * buffered.next_power_of_two()),
+                buffered => paced_body_bytes(buffered.next_multiple_of(ROUNDING_BYTES) / 3 * 4)
+                    .min(4 * buffered.next_power_of_two()),
             },
             Self::Ended | Self::Failed => 0,
         }
@@ -143,7 +147,10 @@ pub(crate) fn peer_reset(error: &h2::Error) -> Option<Reason> {
 
 /// Counts the memory of a body from the moment its reader stalls.
 #[derive(Default)]
-pub(crate) struct Stall(Option<(StalledConnectionGuard, usize)>);
+pub(crate) struct Stall {
+    counted: Option<(StalledConnectionGuard, usize)>,
+    first: Option<Instant>,
+}
 
 impl Stall {
     /// Counts `body` as stalled. Drops it and fails if its memory is needed.
@@ -151,23 +158,24 @@ impl Stall {
         &mut self,
         cx: &mut Context<'_>,
         body: &mut IncomingBody,
+        socket: Option<&ReadMemory>,
         group: Group,
     ) -> Result<(), Outcome> {
-        let bytes = body.stalled_bytes(cx);
-        let is_evicted = self.0.as_ref().is_some_and(|(guard, _)| guard.check().is_err());
+        let bytes = body.stalled_bytes(cx, socket);
+        let is_evicted = self.counted.as_ref().is_some_and(|(guard, _)| guard.check().is_err());
         if is_evicted {
-            (self.0, *body) = (None, IncomingBody::Failed);
+            (self.counted, *body) = (None, IncomingBody::Failed);
             return Err(Outcome::because(Class::Stalled, MemoryPressure));
         }
-        if bytes > self.0.as_ref().map_or(0, |(_, counted)| *counted) {
+        if bytes > self.counted.as_ref().map_or(0, |(_, counted)| *counted) {
             self.end();
-            let guard = StalledConnectionGuard::begin(group, bytes, Instant::now(), cx.waker());
-            self.0 = Some((guard, bytes));
+            let guard = StalledConnectionGuard::begin(group, bytes, &mut self.first, cx.waker());
+            self.counted = Some((guard, bytes));
         }
         Ok(())
     }
 
     pub(crate) fn end(&mut self) {
-        self.0 = None;
+        self.counted = None;
     }
 }

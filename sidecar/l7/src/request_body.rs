@@ -152,6 +152,7 @@ impl ClientBody {
     pub(crate) fn stop_copying(&self) {
         if let Some(mut upload) = self.0.lock() {
             upload.copy = None;
+            upload.open.end_wait();
         }
     }
 
@@ -221,7 +222,13 @@ impl UploadHandle {
             // The size of an HTTP/1 body that nobody has asked for is not known.
             (Reader::WaitsForClient, _) | (Reader::NotStarted, IncomingBody::Http1(_)) => Ok(()),
             _ => {
-                let checked = upload.stall.check(cx, &mut upload.source, upload.open.group());
+                let session = &upload.open.session;
+                let checked = upload.stall.check(
+                    cx,
+                    &mut upload.source,
+                    Some(&session.read_memory),
+                    session.group,
+                );
                 upload.note_end();
                 checked.inspect_err(|evicted| upload.fail(evicted.clone()))
             }
@@ -253,6 +260,7 @@ impl Upload {
     fn note_end(&mut self) {
         if self.ended.is_none() && self.source.is_received() {
             self.ended = Some(Instant::now());
+            self.open.end_wait();
         }
     }
 

@@ -3,7 +3,7 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
     task::Waker,
@@ -16,7 +16,12 @@ use lictor_copy::Group;
 use lictor_sidecar_base::outcome::Side;
 use tokio::sync::Notify;
 
-use crate::{buffers::WriteBacklog, framing::FramingScanner, splice::Splice, transport::Socket};
+use crate::{
+    buffers::{ReadMemory, WriteBacklog},
+    framing::FramingScanner,
+    splice::Splice,
+    transport::Socket,
+};
 
 /// One HTTP connection of a client.
 pub struct Session {
@@ -30,6 +35,11 @@ pub struct Session {
     running_requests: AtomicUsize,
     /// An upload can outlive the response to its request.
     open_uploads: AtomicUsize,
+    /// The uploads that have neither ended nor got a response.
+    awaited_uploads: AtomicUsize,
+    /// Wakes a gateway's HTTP/2 connection, whose uploads end in other tasks.
+    pub(crate) connection_waker: OnceLock<Waker>,
+    pub(crate) read_memory: ReadMemory,
     /// The HTTP/2 requests that the client has canceled before their response.
     pub(crate) canceled_requests: AtomicU64,
     pub(crate) is_http2: AtomicBool,
@@ -55,7 +65,8 @@ pub struct Activity {
     /// The HTTP/2 requests that the client has canceled before their response.
     pub canceled_requests: u64,
     pub has_running_requests: bool,
-    pub has_open_uploads: bool,
+    /// Whether every running request waits for the rest of its body.
+    pub awaits_uploads: bool,
     pub is_http2: bool,
 }
 
@@ -101,7 +112,10 @@ pub(crate) struct RunningRequest {
 }
 
 /// Counts an upload as open until it is dropped.
-pub(crate) struct OpenUpload(Arc<Session>);
+pub(crate) struct OpenUpload {
+    pub(crate) session: Arc<Session>,
+    is_awaited: bool,
+}
 
 impl Session {
     pub fn new(side: Side, local_address: SocketAddr, group: Group) -> Arc<Self> {
@@ -130,6 +144,9 @@ impl Session {
             started_requests: AtomicU64::new(0),
             running_requests: AtomicUsize::new(0),
             open_uploads: AtomicUsize::new(0),
+            awaited_uploads: AtomicUsize::new(0),
+            connection_waker: OnceLock::new(),
+            read_memory: ReadMemory::default(),
             is_closing: AtomicBool::new(false),
             is_retired: AtomicBool::new(false),
             close_requested: Notify::new(),
@@ -159,7 +176,7 @@ impl Session {
             started_requests: self.started_requests(),
             canceled_requests: self.canceled_requests.load(SeqCst),
             has_running_requests: self.has_running_requests(),
-            has_open_uploads: self.has_open_uploads(),
+            awaits_uploads: self.awaited_uploads.load(SeqCst) >= self.running_requests.load(SeqCst),
             is_http2: self.is_http2.load(SeqCst),
         }
     }
@@ -179,7 +196,8 @@ impl Session {
 
     pub(crate) fn open_upload(self: &Arc<Self>) -> OpenUpload {
         self.open_uploads.fetch_add(1, SeqCst);
-        OpenUpload(Arc::clone(self))
+        self.awaited_uploads.fetch_add(1, SeqCst);
+        OpenUpload { session: Arc::clone(self), is_awaited: true }
     }
 
     pub(crate) fn started_requests(&self) -> u64 {
@@ -220,13 +238,17 @@ impl Drop for RunningRequest {
 }
 
 impl OpenUpload {
-    pub(crate) fn group(&self) -> Group {
-        self.0.group
+    /// Records that the request no longer waits for its client.
+    pub(crate) fn end_wait(&mut self) {
+        if std::mem::take(&mut self.is_awaited) {
+            self.session.awaited_uploads.fetch_sub(1, SeqCst);
+            self.session.connection_waker.get().into_iter().for_each(Waker::wake_by_ref);
+        }
     }
 
     /// Hands the unread rest of an HTTP/1 body to its connection.
     pub(crate) fn abandon(&self, body: Incoming) {
-        let mut state = self.0.http1();
+        let mut state = self.session.http1();
         state.abandoned_body = Some(body).filter(|_| state.is_body_discardable);
         if let Some(waker) = state.waker.take() {
             waker.wake();
@@ -236,6 +258,7 @@ impl OpenUpload {
 
 impl Drop for OpenUpload {
     fn drop(&mut self) {
-        self.0.open_uploads.fetch_sub(1, SeqCst);
+        self.end_wait();
+        self.session.open_uploads.fetch_sub(1, SeqCst);
     }
 }

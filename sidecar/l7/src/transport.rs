@@ -15,7 +15,10 @@ use std::{
     time::Duration,
 };
 
-use lictor_copy::{LostPeerDetector, OriginTlsStream, TlsStream};
+use lictor_copy::{
+    LostPeerDetector, OriginTlsStream, TlsStream,
+    pacing::{ReceiveBuffer, SendQueue},
+};
 use rustls::AlertDescription;
 use socket2::SockRef;
 use tokio::{
@@ -28,7 +31,7 @@ use tokio::{
 use lictor_sidecar_base::race::BoxFuture;
 
 use crate::{
-    buffers::{ReadLimit, SMALL_MESSAGE_BYTES, WriteBacklog, limit_socket_buffers},
+    buffers::{ReadLimit, ReadMemory, SMALL_MESSAGE_BYTES, WriteBacklog, limit_socket_buffers},
     splice::Splice,
 };
 
@@ -67,6 +70,8 @@ pub(crate) struct Transport {
     first_read: Option<oneshot::Sender<()>>,
     is_http1: bool,
     pub(crate) read_limit: ReadLimit,
+    receive_buffer: ReceiveBuffer,
+    send_queue: SendQueue,
     /// Only for HTTP/1. An HTTP/2 peer keeps reading while a stream is paused.
     lost_peer: LostPeerDetector,
     /// The error that has stopped an upload. The peer may have responded before it closed.
@@ -79,6 +84,7 @@ pub(crate) struct Progress {
     writes: AtomicU32,
     written_bytes: AtomicUsize,
     backlog: Mutex<WriteBacklog>,
+    pub(crate) read_memory: ReadMemory,
     /// A change to the request line.
     splice: Mutex<Option<Splice>>,
     /// Whether a message has been large enough to grow hyper's buffers. Only a new hyper connection
@@ -153,8 +159,7 @@ impl Socket {
 
 impl Transport {
     pub(crate) fn for_http1(socket: Socket) -> Self {
-        limit_socket_buffers(socket.tcp());
-        Self::new(socket, true, None)
+        Self { receive_buffer: limit_socket_buffers(socket.tcp()), ..Self::new(socket, true, None) }
     }
 
     /// Also returns a signal for the peer's first bytes.
@@ -171,6 +176,8 @@ impl Transport {
             first_read,
             is_http1,
             read_limit,
+            receive_buffer: ReceiveBuffer::default(),
+            send_queue: SendQueue::default(),
             lost_peer: LostPeerDetector::default(),
             upload_error: None,
         }
@@ -244,6 +251,7 @@ impl Transport {
 
     pub(crate) fn into_socket(mut self) -> Socket {
         self.lost_peer.reset(self.socket.tcp());
+        self.receive_buffer.restore(self.socket.tcp());
         self.socket
     }
 
@@ -317,6 +325,10 @@ impl AsyncRead for Transport {
                 if count > SMALL_MESSAGE_BYTES / 2 {
                     progress.has_grown_buffers.store(true, Relaxed);
                 }
+                if transport.is_http1 {
+                    transport.receive_buffer.record_read(transport.socket.tcp(), count);
+                    progress.read_memory.set(&transport.receive_buffer, &transport.read_limit);
+                }
                 progress.has_read.store(true, Relaxed);
                 progress.is_unanswered.store(false, Relaxed);
                 if let Some(signal) = transport.first_read.take() {
@@ -347,9 +359,10 @@ impl AsyncWrite for Transport {
             return Poll::Pending;
         }
         self.check_before_write()?;
-        let Self { socket, progress, .. } = &mut *self;
+        let Self { socket, progress, send_queue, .. } = &mut *self;
         let mut splice = progress.splice.lock().unwrap_or_else(PoisonError::into_inner);
         let written = Splice::poll_write(&mut splice, bytes, |bytes| {
+            let bytes = ready!(send_queue.poll_admit(cx, socket.tcp(), bytes))?;
             let written = ready!(socket.writer().poll_write(cx, bytes));
             // A TLS write can fail after it has sent a part of the bytes.
             if written.is_ok() || !matches!(socket, Socket::Application(_)) {

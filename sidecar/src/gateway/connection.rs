@@ -217,8 +217,8 @@ async fn proxy_http(
     let Environment { state, drain, .. } = &*listener.environment;
     let client =
         Client { address: addresses.client, is_https: matches!(stream, ClientStream::Public(_)) };
-    // Each connection is a group of its own, so that slow readers never block a new client.
-    let session = Session::public(addresses.local, Group::unique());
+    // One client with many slow transfers is refused before the others.
+    let session = Session::public(addresses.local, Group::of(charge.connection().client()));
     let requests = GatewayRequests::new(
         listener,
         charge.connection(),

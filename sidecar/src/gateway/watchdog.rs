@@ -31,7 +31,7 @@ const NEXT_REQUEST_TIMEOUT: Duration = Duration::from_secs(620);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An upload makes progress whenever it has moved this many bytes. Dripping bytes does not count.
-const PROGRESS_BYTES: u64 = 16 << 10;
+const PROGRESS_BYTES: u64 = 4 << 10;
 /// The memory of the buffers that read and write HTTP/1 or HTTP/2.
 const BUFFER_BYTES: usize = 32 << 10;
 /// The bytes between two requests are charged up to this size. Control frames of HTTP/2 add up
@@ -55,6 +55,8 @@ pub(super) struct Watchdog<'a> {
 /// The decisions of a [`Watchdog`], apart from its clock and its connection.
 struct Tracker {
     phase: Phase,
+    /// Whether the last progress has moved data.
+    has_moved: bool,
     started_requests: u64,
     /// The time of the last progress, and the total bytes at that time.
     progress: (Instant, u64),
@@ -112,7 +114,9 @@ impl<'a> Watchdog<'a> {
         let has_partial_request = is_between_requests && self.session.has_partial_request();
         let seen = Observation { activity, sent, received, has_partial_request };
         if self.state.observe(seen, Instant::now) {
-            self.buffers.connection().record_progress(self.state.phase, self.state.progress.0);
+            self.buffers
+                .connection()
+                .record_progress(self.state.reported_phase(), self.state.progress.0);
         }
         self.state.check_cancellations(activity, Instant::now)?;
         self.buffers.resize(self.state.buffer_bytes(seen), Instant::now)
@@ -140,6 +144,7 @@ impl Tracker {
     fn new(now: Instant) -> Self {
         Self {
             phase: Phase::Waiting,
+            has_moved: false,
             started_requests: 0,
             progress: (now, 0),
             last_sent: 0,
@@ -152,7 +157,7 @@ impl Tracker {
     /// Returns whether the connection has made progress.
     fn observe(&mut self, seen: Observation, now: impl Fn() -> Instant) -> bool {
         let Observation { activity, sent, received, has_partial_request } = seen;
-        let phase = match (activity.has_running_requests, activity.has_open_uploads) {
+        let phase = match (activity.has_running_requests, activity.awaits_uploads) {
             (false, _) => Phase::Waiting,
             (true, true) => Phase::Uploading,
             (true, false) => Phase::Busy,
@@ -166,6 +171,7 @@ impl Tracker {
             Phase::Busy => sent + received > self.progress.1,
         };
         if is_new_phase || has_moved {
+            self.has_moved = has_moved;
             (self.phase, self.started_requests) = (phase, activity.started_requests);
             (self.progress, self.head_started) = ((now(), sent + received), None);
             // A pipelined head can arrive together with the request before it.
@@ -179,6 +185,11 @@ impl Tracker {
             self.head_started = None;
         }
         is_new_phase || has_moved
+    }
+
+    /// A running upload has the same protection as a download.
+    fn reported_phase(&self) -> Phase {
+        if self.has_moved { Phase::Busy } else { self.phase }
     }
 
     fn check_cancellations(
@@ -275,15 +286,27 @@ mod tests {
 
     #[test]
     fn small_messages_are_progress_except_in_an_upload() {
-        for has_open_uploads in [false, true] {
+        for awaits_uploads in [false, true] {
             let activity =
-                Activity { has_running_requests: true, has_open_uploads, ..<_>::default() };
+                Activity { has_running_requests: true, awaits_uploads, ..<_>::default() };
             let mut tracker = Tracker::new(Instant::now());
             let found = [0, 0, 5].map(|received| {
                 tracker.observe(Observation { activity, received, ..<_>::default() }, Instant::now)
             });
-            assert_eq!(found, [true, false, !has_open_uploads]);
+            assert_eq!(found, [true, false, !awaits_uploads]);
         }
+    }
+
+    #[test]
+    fn upload_is_busy_once_it_moves() {
+        let activity =
+            Activity { has_running_requests: true, awaits_uploads: true, ..<_>::default() };
+        let mut tracker = Tracker::new(Instant::now());
+        let phases = [100, 200, 9000, 9001].map(|sent| {
+            tracker.observe(Observation { activity, sent, ..<_>::default() }, Instant::now);
+            tracker.reported_phase()
+        });
+        assert_eq!(phases, [Phase::Uploading, Phase::Uploading, Phase::Busy, Phase::Busy]);
     }
 
     #[test]

@@ -165,7 +165,7 @@ impl InboundRequests {
         proxy: &Arc<v1::Proxy>,
     ) -> Result<Response<UpstreamBody>, Outcome> {
         let inbound = &self.inbound;
-        inbound.group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
+        exchange.admit()?;
         exchange.permit =
             Some(inbound.requests.admit_without_waiting(inbound.limits.max_connections)?);
         let settings = proxy.inbound_http.as_ref();

@@ -186,10 +186,15 @@ async fn connect(addresses: &[IpAddr], port: u16) -> io::Result<TcpStream> {
     }
 }
 
+fn new_socket(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+    socket.inspect(lictor_copy::pacing::limit_segments)
+}
+
 async fn connect_address(address: SocketAddr) -> io::Result<TcpStream> {
     match address.ip().is_loopback() {
         true => connect_locally(address, None).await,
-        false => TcpStream::connect(address).await,
+        false => new_socket(address)?.connect(address).await,
     }
 }
 
@@ -211,7 +216,7 @@ pub(crate) async fn connect_locally_with(
     set_options: fn(&TcpSocket) -> io::Result<()>,
 ) -> io::Result<TcpStream> {
     loop {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        let socket = new_socket(address)?;
         set_options(&socket)?;
         if let Some(source) = source {
             // Let `connect` choose the port. `bind` would need a port that no other connection

@@ -111,8 +111,7 @@ impl HttpCluster {
         RequestContext { drain, gateway, .. }: &RequestContext<'_>,
     ) -> Result<Response<UpstreamBody>, Outcome> {
         rewrite_path(route, head, gateway.is_some())?;
-        let group = exchange.session().group;
-        group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
+        exchange.admit()?;
         let is_http2 = split.is_http2 && !exchange.is_websocket();
         let (limits, only) = self.admission(is_http2);
         let (mut timeouts, mut retry) = (route.timeouts, route.retry.as_ref());

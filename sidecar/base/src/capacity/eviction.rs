@@ -38,9 +38,9 @@ impl Amount {
 pub enum Phase {
     /// It waits for the client's handshake or next request.
     Waiting,
-    /// The client has not finished the body of a request.
+    /// The client has sent little of the body of its request.
     Uploading,
-    /// It waits for a backend, or carries a response or a tunnel.
+    /// It waits for a backend, or carries a running upload, a response or a tunnel.
     Busy,
 }
 
@@ -59,7 +59,6 @@ pub(super) struct Candidate<T> {
     pub(super) quiet_time: Duration,
     /// Whether it belongs to the client that needs room.
     pub(super) is_of_newcomer: bool,
-    pub(super) is_of_proxy: bool,
     /// Whether its client uses a large part of the capacity.
     pub(super) is_of_heavy_client: bool,
     pub(super) is_closing: bool,
@@ -73,7 +72,6 @@ enum Rank {
     SlowUploadOfHeavyClient,
     RecentOfHeavyClient,
     Slow,
-    BusyOfHeavyClient,
     SlowUpload,
     Recent,
     QuietStream,
@@ -83,11 +81,8 @@ impl<T> Candidate<T> {
     /// Returns `None` for a connection that must stay open.
     fn rank(&self) -> Option<Rank> {
         let is_slow = self.quiet_time >= SLOW_CLIENT_TIME;
-        // The connections of a proxy belong to many clients.
-        let is_heavy = self.is_of_heavy_client && !self.is_of_proxy;
-        Some(match (self.phase, is_slow, is_heavy) {
+        Some(match (self.phase, is_slow, self.is_of_heavy_client) {
             _ if self.is_closing => Rank::Closing,
-            (Phase::Busy, _, true) if !self.is_of_newcomer => Rank::BusyOfHeavyClient,
             (Phase::Busy, ..) if self.quiet_time >= QUIET_STREAM_TIME => Rank::QuietStream,
             (Phase::Busy, ..) => return None,
             (Phase::Waiting, true, true) => Rank::SlowOfHeavyClient,

@@ -64,10 +64,21 @@ fn busy_connections_stay_open_until_they_are_quiet() {
 #[test]
 fn heavy_client_loses_its_connections_first() {
     let mut rig = Rig::new(16);
-    let light = rig.fill(0..8, Phase::Waiting);
-    let heavy = rig.fill([50; 8], Phase::Busy);
+    let mut light = rig.fill(0..6, Phase::Waiting);
+    let heavy = rig.fill([50; 8], Phase::Waiting);
+    light.extend(rig.fill(6..8, Phase::Waiting));
     assert!(rig.connect(100).is_ok());
     assert_eq!((evicted(&light), evicted(&heavy)), (vec![], vec![0]));
+}
+
+#[test]
+fn busy_heavy_clients_leave_room_and_keep_their_connections() {
+    let mut rig = Rig::new(16);
+    let heavy = rig.fill([50, 51].repeat(7), Phase::Busy);
+    assert!(rig.connect(50).is_err());
+    let _light = rig.fill(0..2, Phase::Busy);
+    assert!(rig.connect(100).is_err());
+    assert_eq!(evicted(&heavy), [0; 0]);
 }
 
 #[test]

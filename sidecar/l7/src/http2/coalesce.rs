@@ -13,6 +13,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use lictor_copy::{is_memory_tight, pacing::SMALL_WRITE_BYTES};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Once this many bytes are buffered, they are written before more are accepted.
@@ -72,7 +73,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Coalescing<T> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.buffer.len() >= MAX_BUFFERED_BYTES {
+        let limit = if is_memory_tight() { SMALL_WRITE_BYTES / 2 } else { MAX_BUFFERED_BYTES };
+        if self.buffer.len() >= limit {
             ready!(self.poll_write_buffer(cx))?;
         }
         if self.buffer.is_empty() {

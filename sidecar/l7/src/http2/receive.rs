@@ -7,13 +7,18 @@
 use std::{
     collections::VecDeque,
     mem,
+    sync::Arc,
     task::{Context, Poll},
+    time::Instant,
 };
 
 use bytes::Bytes;
 use h2::RecvStream;
 use http::HeaderMap;
 use hyper::body::Frame;
+use lictor_copy::is_memory_tight;
+
+use super::window::{Demand, StreamWindow};
 
 /// Smaller frames are copied if they have to wait, because each keeps a whole read buffer alive.
 const MIN_SHARED_FRAME_BYTES: usize = 8 << 10;
@@ -21,6 +26,7 @@ const MAX_JOINED_BYTES: usize = 16 << 10;
 
 pub(crate) struct ReceivedBody {
     stream: RecvStream,
+    window: StreamWindow,
     chunks: VecDeque<Bytes>,
     /// The data of the small frames that follow `chunks`.
     joined: Vec<u8>,
@@ -36,9 +42,10 @@ enum Ending {
 }
 
 impl ReceivedBody {
-    pub(crate) fn new(stream: RecvStream) -> Self {
+    pub(crate) fn new(stream: RecvStream, demand: &Arc<Demand>) -> Self {
         Self {
             stream,
+            window: StreamWindow::new(demand),
             chunks: VecDeque::new(),
             joined: Vec::new(),
             buffered_bytes: 0,
@@ -95,11 +102,15 @@ impl ReceivedBody {
             let data =
                 self.chunks.pop_front().unwrap_or_else(|| mem::take(&mut self.joined).into());
             self.buffered_bytes -= data.len();
+            let released = self.window.record_read(data.len(), is_memory_tight(), Instant::now);
             // This fails only for more bytes than were received.
-            drop(self.stream.flow_control().release_capacity(data.len()));
+            drop(self.stream.flow_control().release_capacity(released));
             return Poll::Ready(Some(Ok(Frame::data(data))));
         }
-        let Some(ending) = &mut self.ending else { return Poll::Pending };
+        let Some(ending) = &mut self.ending else {
+            self.window.record_wait(Instant::now);
+            return Poll::Pending;
+        };
         Poll::Ready(match mem::replace(ending, Ending::Nothing) {
             Ending::Trailers(trailers) => Some(Ok(Frame::trailers(*trailers))),
             Ending::Failure(error) => Some(Err(error)),
@@ -114,5 +125,14 @@ impl ReceivedBody {
 
     pub(crate) fn is_end_stream(&self) -> bool {
         self.buffered_bytes == 0 && matches!(self.ending, Some(Ending::Nothing))
+    }
+}
+
+/// h2 would keep the withheld bytes from the connection until both directions have ended.
+impl Drop for ReceivedBody {
+    fn drop(&mut self) {
+        if let bytes @ 1.. = self.window.withheld_bytes() {
+            drop(self.stream.flow_control().release_capacity(bytes));
+        }
     }
 }

@@ -95,7 +95,11 @@ impl UpstreamBody {
             Some(Carrier::Http2(stream)) => stream.drive_upload(cx),
             _ => {}
         }
-        self.stall.check(cx, &mut self.body, group)
+        let socket = match &self.carrier {
+            Some(Carrier::Http1(connection)) => Some(&connection.progress.read_memory),
+            _ => None,
+        };
+        self.stall.check(cx, &mut self.body, socket, group)
     }
 }
 

@@ -54,7 +54,7 @@ static IDLE_GROWN_BUFFERS: ConnectionCounter = ConnectionCounter::new();
 pub(super) struct Http1Connection {
     pub(super) origin: ConnectionOrigin,
     state: State,
-    progress: Arc<Progress>,
+    pub(super) progress: Arc<Progress>,
     upload: UploadHandle,
     /// Counts the grown buffers of an idle connection.
     idle_buffers: Option<ConnectionGuard<'static>>,

@@ -27,7 +27,13 @@ use super::{
 use crate::{
     grpc,
     headers::{LICTOR_PEER, remove_illegal_http2_headers},
-    http2::{MAX_STREAMS, client_builder, filter::FrameFilter, send::BodySender, wrap_socket},
+    http2::{
+        MAX_STREAMS, client_builder,
+        filter::FrameFilter,
+        send::BodySender,
+        window::{Demand, Windows},
+        wrap_socket,
+    },
     incoming::{IncomingBody, peer_reset},
     request_body::RequestBody,
     transport::{Socket, Transport},
@@ -43,6 +49,7 @@ pub(super) struct Http2Connection {
     /// Whether a request has started since the last call of [`Self::was_used`].
     has_new_request: AtomicBool,
     liveness: Arc<Liveness>,
+    demand: Arc<Demand>,
 }
 
 /// A request on an HTTP/2 connection.
@@ -73,6 +80,14 @@ impl Http2Connection {
             let Some(mut pings) = pings else { return pending().await };
             watched.wait_until_dead(|| progress.check_silence(), || send_ping(&mut pings)).await;
         };
+        let mut windows = Windows::default();
+        let demand = Arc::clone(&windows.demand);
+        let mut driver = poll_fn(move |cx| {
+            if let Some(bytes) = windows.resize_connection() {
+                driver.set_target_window_size(bytes);
+            }
+            Pin::new(&mut driver).poll(cx)
+        });
         origin.drain.connections.spawn(async move {
             tokio::select! {
                 biased;
@@ -94,6 +109,7 @@ impl Http2Connection {
             is_going_away,
             has_new_request,
             liveness,
+            demand,
         }))
     }
 
@@ -145,7 +161,10 @@ impl Http2Connection {
             (Ok(mut response), _) => {
                 let marker = response.headers_mut().remove(LICTOR_PEER);
                 stream.connection.liveness.record_response(marker.is_some());
-                Ok((response.map(IncomingBody::from), stream))
+                Ok((
+                    response.map(|it| IncomingBody::from_http2(it, &stream.connection.demand)),
+                    stream,
+                ))
             }
             (Err(error), Some(deadline)) if peer_reset(&error) == Some(Reason::CANCEL) => {
                 Ok((canceled_call_response(deadline), stream))

@@ -22,11 +22,12 @@ use crate::{
     headers::{expects_continue, remove_hop_by_hop_headers},
     http2::{
         discard::discard, filter::FrameFilter, path_aliases::PathAliases, send::BodySender,
-        server_builder, wrap_socket,
+        server_builder, window::Windows, wrap_socket,
     },
+    incoming::IncomingBody,
     record::{ConnectionRecord, RequestRecord},
     request_body::{UploadHandle, UploadProgress},
-    session::Session,
+    session::{Role, Session},
 };
 
 /// h2's limit for headers is this multiple of the proxy's. h2's own rejection has no gRPC status,
@@ -46,6 +47,7 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
         let builder = server_builder(HEADER_LIMIT_FACTOR * dispatcher.max_header_bytes);
         let mut handshake = builder.handshake::<_, Bytes>(wrap_socket(socket, filter));
         let (mut connection, mut is_closing) = (None, self.session.is_retired.load(SeqCst));
+        let mut windows = Windows::default();
         let ended = self.drive(|command, cx| -> Poll<Result<(), h2::Error>> {
             is_closing |= command == Command::CloseGracefully;
             let connection = match &mut connection {
@@ -54,6 +56,13 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
             };
             if std::mem::take(&mut is_closing) {
                 connection.graceful_shutdown();
+            }
+            if self.session.role() == Role::Gateway {
+                self.session.connection_waker.get_or_init(|| cx.waker().clone());
+                windows.resize_streams(|bytes| connection.set_initial_window_size(bytes).is_ok());
+            }
+            if let Some(bytes) = windows.resize_connection() {
+                connection.set_target_window_size(bytes);
             }
             while let Some((request, responder)) = ready!(connection.poll_accept(cx)?) {
                 let (mut head, body) = request.into_parts();
@@ -64,7 +73,8 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
                 let discards_upload =
                     is_first_hop && !body.is_end_stream() && !is_grpc(&head.headers);
                 let expects_continue = expects_continue(&head);
-                let (response, upload) = dispatcher.dispatch(head, body.into());
+                let (response, upload) =
+                    dispatcher.dispatch(head, IncomingBody::from_http2(body, &windows.demand));
                 let stream =
                     Stream { responder, response, upload, expects_continue, discards_upload };
                 self.drain.connections.spawn(stream.serve(Arc::clone(self.session)));

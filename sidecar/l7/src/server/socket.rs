@@ -10,7 +10,10 @@ use std::{
 
 use bytes::{Buf as _, BytesMut};
 use http::StatusCode;
-use lictor_copy::Bytes as ByteCounts;
+use lictor_copy::{
+    Bytes as ByteCounts,
+    pacing::{ReceiveBuffer, SendQueue},
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf},
     time::timeout,
@@ -34,6 +37,8 @@ pub(super) struct ClientSocket<'a> {
     first_bytes: BytesMut,
     is_http1: bool,
     read_limit: ReadLimit,
+    receive_buffer: ReceiveBuffer,
+    send_queue: SendQueue,
     /// Whether the last write or flush found the socket full.
     pub(super) is_write_blocked: bool,
     /// The status of the response with which hyper has rejected a malformed request. That response
@@ -55,6 +60,8 @@ impl<'a> ClientSocket<'a> {
             first_bytes: BytesMut::new(),
             is_http1: false,
             read_limit: ReadLimit::default(),
+            receive_buffer: ReceiveBuffer::default(),
+            send_queue: SendQueue::default(),
             is_write_blocked: false,
             held_rejection: None,
             has_client_ended: false,
@@ -79,7 +86,7 @@ impl<'a> ClientSocket<'a> {
         }
         if !self.is_http1 && !self.first_bytes.starts_with(HTTP2_PREFACE) {
             self.is_http1 = true;
-            limit_socket_buffers(self.stream.tcp());
+            self.receive_buffer = limit_socket_buffers(self.stream.tcp());
         }
         Ok(!self.is_http1)
     }
@@ -87,6 +94,7 @@ impl<'a> ClientSocket<'a> {
     /// Stops treating the bytes as HTTP/1, so that the proxy can write its own.
     pub(super) fn leave_http1(&mut self) {
         self.is_http1 = false;
+        self.receive_buffer.restore(self.stream.tcp());
     }
 
     /// Ends the connection, and discards the client's input for up to `limit`. Closing a socket
@@ -105,7 +113,10 @@ impl<'a> ClientSocket<'a> {
     }
 
     fn poll_write_stream(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = self.writer().poll_write(cx, bytes);
+        let written = match self.send_queue.poll_admit(cx, self.stream.tcp(), bytes)? {
+            Poll::Ready(admitted) => self.writer().poll_write(cx, admitted),
+            Poll::Pending => Poll::Pending,
+        };
         self.is_write_blocked = written.is_pending();
         let written = ready!(written)?;
         self.counts.received.fetch_add(written as u64, Relaxed);
@@ -143,6 +154,8 @@ impl AsyncRead for ClientSocket<'_> {
         socket.has_client_ended = read.is_empty();
         socket.counts.sent.fetch_add(read.len() as u64, Relaxed);
         if socket.is_http1 {
+            socket.receive_buffer.record_read(socket.stream.tcp(), read.len());
+            socket.session.read_memory.set(&socket.receive_buffer, &socket.read_limit);
             let mut state = socket.session.http1();
             state.scanner.feed(read);
             state.has_grown_buffers |= read.len() > SMALL_MESSAGE_BYTES;

@@ -148,7 +148,7 @@ impl Passthrough {
             );
             return Err(Outcome::because(Class::TooMany, reason));
         };
-        backend.group.admit().map_err(|error| Outcome::because(Class::MemoryPressure, error))?;
+        backend.group.admit(lictor_copy::Work::Transfer)?;
         let (mut next, _attempt) =
             Box::pin(next_hop::connect(&backend.cluster, hello, record)).await?;
         drop(next.set_zero_linger());

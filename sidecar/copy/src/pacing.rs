@@ -1,0 +1,209 @@
+//! Sizes the buffers of a socket for the speed of its reader, while memory is tight.
+//!
+//! Errors of socket options are ignored. They mean that the socket is closed or lacks the option.
+
+use std::{
+    io,
+    os::fd::AsFd,
+    task::{Context, Poll, ready},
+    time::{Duration, Instant},
+};
+
+use nix::sys::socket::getsockopt;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use socket2::SockRef;
+use tokio::{io::Interest, net::TcpStream};
+
+use crate::{is_memory_tight, lost_peer::TcpInfo};
+
+/// The smallest receive buffer or HTTP/2 window.
+pub const MIN_WINDOW_BYTES: usize = 16 << 10;
+/// The size of one write while memory is tight.
+pub const SMALL_WRITE_BYTES: usize = 8 << 10;
+/// Holds the window that the TCP handshake offers.
+const FIRST_BUFFER_BYTES: usize = 72 << 10;
+const SMALL_UNSENT_BYTES: u32 = 4 << 10;
+const SMALL_SEGMENT_BYTES: u32 = 4 << 10;
+/// A sender waits this long if the window is smaller than its segments.
+const PROBE_DELAY: Duration = Duration::from_millis(200);
+/// Up to this round-trip time, even the smallest window allows megabytes per second.
+const NEARBY_ROUND_TRIP: Duration = Duration::from_millis(5);
+const MEASURING_PERIOD: Duration = Duration::from_secs(1);
+/// A window holds the data of this many round trips, so it grows while it limits the reader.
+const BUFFERED_ROUND_TRIPS: u32 = 4;
+
+/// Lets a connection with a large MTU work with a small window. Call this before it connects.
+pub fn limit_segments(socket: &impl AsFd) {
+    if is_memory_tight() {
+        drop(SockRef::from(socket).set_tcp_mss(SMALL_SEGMENT_BYTES));
+    }
+}
+
+/// Derives a window from the speed of a reader.
+#[derive(Debug)]
+pub struct Pace {
+    round_trip: Duration,
+    /// The start of the current measurement, and the bytes since then.
+    period: (Instant, usize),
+    window: usize,
+}
+
+impl Pace {
+    pub fn new(round_trip: Duration, now: Instant) -> Self {
+        let window = if round_trip <= NEARBY_ROUND_TRIP { MIN_WINDOW_BYTES } else { usize::MAX };
+        Self { round_trip: round_trip.max(NEARBY_ROUND_TRIP), period: (now, 0), window }
+    }
+
+    /// Records a read, and returns the window that the reader needs.
+    pub fn record(&mut self, bytes: usize, now: Instant) -> usize {
+        self.period.1 += bytes;
+        let elapsed = now.duration_since(self.period.0);
+        if elapsed >= MEASURING_PERIOD {
+            let covered = (self.round_trip * BUFFERED_ROUND_TRIPS).as_micros();
+            let needed = self.period.1 as u128 * covered / elapsed.as_micros();
+            self.window = usize::try_from(needed).unwrap_or(usize::MAX).max(MIN_WINDOW_BYTES);
+            self.period = (now, 0);
+        }
+        self.window
+    }
+}
+
+/// The receive buffer of a socket.
+#[derive(Debug, Default)]
+pub struct ReceiveBuffer(Option<Box<PacedBuffer>>);
+
+#[derive(Debug)]
+struct PacedBuffer {
+    pace: Pace,
+    bytes: usize,
+    usual_bytes: usize,
+}
+
+impl ReceiveBuffer {
+    /// Gives a new socket a buffer of `usual_bytes`, which the kernel may not grow.
+    pub fn fixed(socket: &TcpStream, usual_bytes: usize) -> Self {
+        let mut paced = is_memory_tight().then(|| PacedBuffer::of(socket)).flatten();
+        if let Some(paced) = &mut paced {
+            (paced.bytes, paced.usual_bytes) = (FIRST_BUFFER_BYTES, usual_bytes);
+        }
+        resize(socket, paced.as_ref().map_or(usual_bytes, |it| it.bytes));
+        Self(paced)
+    }
+
+    /// Returns `None` for a buffer with its usual size.
+    pub fn paced_bytes(&self) -> Option<usize> {
+        self.0.as_ref().map(|it| it.bytes)
+    }
+
+    #[inline]
+    pub fn record_read(&mut self, socket: &TcpStream, bytes: usize) {
+        if !is_memory_tight() {
+            self.restore(socket);
+        } else if self.0.is_some() || bytes >= SMALL_WRITE_BYTES / 2 {
+            self.follow_reader(socket, bytes);
+        }
+    }
+
+    #[inline]
+    pub fn restore(&mut self, socket: &TcpStream) {
+        if let Some(paced) = self.0.take().filter(|it| it.bytes != it.usual_bytes) {
+            resize(socket, paced.usual_bytes);
+        }
+    }
+
+    fn follow_reader(&mut self, socket: &TcpStream, read_bytes: usize) {
+        self.0 = self.0.take().or_else(|| PacedBuffer::of(socket));
+        let Some(paced) = &mut self.0 else { return };
+        let needed = paced.pace.record(read_bytes, Instant::now()).min(paced.usual_bytes);
+        // A larger step would make the kernel drop data that the peer was allowed to send.
+        let bytes = needed.max(paced.bytes.saturating_sub(read_bytes));
+        if bytes != paced.bytes {
+            paced.bytes = bytes;
+            resize(socket, bytes);
+        }
+    }
+}
+
+impl PacedBuffer {
+    fn of(socket: &TcpStream) -> Option<Box<Self>> {
+        let info = getsockopt(socket, TcpInfo).ok()?;
+        // The names are those of the kernel's fields.
+        let [rtt, advmss] = [info[17], info[21]].map(u32::from_ne_bytes);
+        let delay =
+            if advmss as usize > MIN_WINDOW_BYTES / 2 { PROBE_DELAY } else { Duration::ZERO };
+        let pace = Pace::new(Duration::from_micros(rtt.into()) + delay, Instant::now());
+        let bytes = SockRef::from(socket).recv_buffer_size().ok()?;
+        Some(Box::new(Self { pace, bytes, usual_bytes: bytes }))
+    }
+}
+
+fn resize(socket: &TcpStream, bytes: usize) {
+    // The kernel doubles the size.
+    drop(SockRef::from(socket).set_recv_buffer_size(bytes / 2));
+}
+
+/// Limits the unsent bytes of a socket. `TCP_NOTSENT_LOWAT` alone does not, because the kernel
+/// always fills its last segment of up to 64 KiB.
+#[derive(Debug, Default)]
+pub struct SendQueue {
+    /// The earlier `TCP_NOTSENT_LOWAT`, while it is lowered.
+    usual_unsent: Option<u32>,
+    unchecked_bytes: usize,
+}
+
+impl SendQueue {
+    /// Returns the part of `bytes` that may be written.
+    #[inline]
+    pub fn poll_admit<'a>(
+        &mut self,
+        cx: &mut Context<'_>,
+        socket: &TcpStream,
+        bytes: &'a [u8],
+    ) -> Poll<io::Result<&'a [u8]>> {
+        if !is_memory_tight() {
+            if let Some(usual) = self.usual_unsent.take() {
+                drop(SockRef::from(socket).set_tcp_notsent_lowat(usual));
+            }
+            return Poll::Ready(Ok(bytes));
+        }
+        if self.unchecked_bytes >= SMALL_UNSENT_BYTES as usize {
+            ready!(self.poll_drained(cx, socket))?;
+        }
+        let admitted = &bytes[..bytes.len().min(SMALL_WRITE_BYTES)];
+        self.unchecked_bytes += admitted.len();
+        Poll::Ready(Ok(admitted))
+    }
+
+    fn poll_drained(&mut self, cx: &mut Context<'_>, socket: &TcpStream) -> Poll<io::Result<()>> {
+        if self.usual_unsent.is_none() {
+            self.usual_unsent = SockRef::from(socket).tcp_notsent_lowat().ok();
+            drop(SockRef::from(socket).set_tcp_notsent_lowat(SMALL_UNSENT_BYTES));
+        }
+        // The call also makes the kernel report when the queue has drained.
+        let check =
+            || match poll(&mut [PollFd::new(socket, PollFlags::OUT)], Some(&Timespec::default())) {
+                Ok(0) => Err(io::ErrorKind::WouldBlock.into()),
+                _ => Ok(()),
+            };
+        while socket.try_io(Interest::WRITABLE, check).is_err() {
+            ready!(socket.poll_write_ready(cx))?;
+        }
+        self.unchecked_bytes = 0;
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn window_of_a_distant_peer_follows_the_reader() {
+        let start = Instant::now();
+        let mut pace = Pace::new(Duration::from_millis(100), start);
+        let reads = [(0, 8_000), (1, 8_000), (2, 160_000), (4, 200_000)];
+        let windows =
+            reads.map(|(second, bytes)| pace.record(bytes, start + Duration::from_secs(second)));
+        assert_eq!(windows, [usize::MAX, MIN_WINDOW_BYTES, 64_000, 40_000]);
+    }
+}
