@@ -2,13 +2,12 @@
 
 pub(super) mod gateway;
 pub(super) mod limits;
+mod lookup;
+mod process;
 mod registration;
 mod restart;
 
 use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    future::pending,
     net::{AddrParseError, IpAddr, SocketAddr},
     path::PathBuf,
     process::ExitCode,
@@ -18,24 +17,20 @@ use anyhow::{Context, bail};
 use lictor_api::{
     client::{self, Client, Token},
     mesh::v1::SavedState,
-    similar::most_similar,
-    types::{agent::AgentService, catalog::ServiceKind},
     upstream::{self, Upstream},
 };
-use lictor_cli::{Subcommand, api_flags::ApiFlags, child::ShutdownSignals, log_level, output};
+use lictor_cli::{Subcommand, api_flags::ApiFlags, log_level, output};
 use lictor_config::runtime::Log;
 use lictor_sidecar::{
-    Sidecar,
     config::{
         Config, Credential, ServerAddress, ServerTls, Servers, Source, Subject, TrustedCas,
         Upstreams,
     },
-    handover::Handover,
     metrics::Metrics,
 };
 use lictor_telemetry::log;
-use tokio_util::sync::CancellationToken;
 
+pub(super) use self::lookup::find_sidecar_id;
 use self::{
     gateway::{GatewayFlags, GatewayKind, Selection, first_set_flag},
     limits::LimitFlags,
@@ -168,7 +163,7 @@ Examples:
         let _log = log::start(&Log { level, json: self.log_json, ..Log::default() })?;
         lictor_server::ca::install_crypto_provider();
         lictor_sidecar::limit_memory(self.limits.memory_bytes());
-        run(config, registration, &client.with_timeout(REQUEST_TIMEOUT)).await
+        process::run(config, registration, &client.with_timeout(REQUEST_TIMEOUT)).await
     }
 }
 
@@ -468,111 +463,6 @@ fn normalize_upstream(text: &str) -> String {
         return format!("{prefix}{name}:{port}:local_bind_address={address}");
     }
     format!("{prefix}{name}:{rest}")
-}
-
-/// Looks up the ID of the only sidecar registered for a service on the agent.
-///
-/// # Errors
-/// Fails with Consul's message if there is no sidecar or more than one.
-pub(super) async fn find_sidecar_id(client: &Client, service: &str) -> anyhow::Result<String> {
-    let services: BTreeMap<String, AgentService> = client
-        .get_json("/v1/agent/services", &[])
-        .await
-        .context("Failed looking up sidecar proxy info")?;
-    let name = services.get(service).map(|instance| &instance.service);
-    let mut sidecars = services.values().filter(|candidate| {
-        let proxy = candidate.proxy.as_ref();
-        candidate.kind == ServiceKind::ConnectProxy
-            && proxy.is_some_and(|proxy| proxy.is_sidecar_of(service, name))
-    });
-    match (sidecars.next(), sidecars.next()) {
-        (Some(one), None) => Ok(one.id.to_string()),
-        (None, _) => bail!(
-            "No sidecar proxy registered for {service}\n\n{}",
-            missing_sidecar_advice(&services, service)
-        ),
-        (Some(_), Some(_)) => bail!(
-            "More than one sidecar proxy registered for {service}.\nStart proxy with -proxy-id and one of the IDs that 'lictor catalog services' shows."
-        ),
-    }
-}
-
-/// Returns the next step if the service `id` has no sidecar. `services` holds only the services
-/// that the token may read.
-fn missing_sidecar_advice(services: &BTreeMap<String, AgentService>, id: &str) -> String {
-    const TOKEN_ADVICE: &str = "pass the service's token using -token or CONSUL_HTTP_TOKEN";
-    if services.contains_key(id) {
-        return format!(
-            "Add connect {{ sidecar_service {{}} }} to the service's definition on this agent. If \
-             the sidecar is already registered, your token cannot read it: {TOKEN_ADVICE}."
-        );
-    }
-    let applications = services.iter().filter(|(_, it)| it.kind == ServiceKind::Typical);
-    let by_name = applications.clone().find(|(_, it)| it.service.eq_ignore_ascii_case(id));
-    let similar = most_similar(id, applications.map(|(known, _)| known.as_str()));
-    match by_name.map(|(known, _)| known.as_str()).or(similar) {
-        Some(meant) => format!("This agent has no service with this ID; did you mean {meant:?}?"),
-        None => format!(
-            "This agent has no service with this ID. Register the service with connect {{ \
-             sidecar_service {{}} }}. If it is already registered, your token cannot read it: \
-             {TOKEN_ADVICE}."
-        ),
-    }
-}
-
-/// Runs the sidecar until a shutdown signal, then drains its connections.
-///
-/// The proxy stays registered while this process, or a process that replaced it, accepts
-/// connections.
-async fn run(
-    config: Config,
-    registration: Option<Registration>,
-    client: &Client,
-) -> anyhow::Result<ExitCode> {
-    lictor_sidecar::raise_file_limit();
-    let shutdown = CancellationToken::new();
-    let mut stop = ShutdownSignals::new()?;
-    let mut handover = Handover::prepare().await.context("taking over the open ports")?;
-    let (sidecar, handle) = Sidecar::new(config);
-    let mut sidecar = sidecar.run(shutdown.clone());
-    // During an upgrade, wait until the previous proxy process has handed over its ports. Until
-    // then, that process serves traffic and keeps the registration alive.
-    tokio::select! {
-        ended = &mut sidecar => {
-            ended?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        begun = handover.begin(&handle) => begun?,
-    }
-    let replaced = handle.replaced();
-    let registered = async {
-        if let Some(registration) = &registration {
-            replaced.run_until_cancelled(registration.maintain(client)).await;
-        }
-        pending::<Infallible>().await
-    };
-    let ended = tokio::select! {
-        ended = &mut sidecar => Some(ended),
-        never = registered => match never {},
-        never = handover.follow(&handle, &shutdown) => match never? {},
-        () = stop.wait() => None,
-    };
-    // A failed gateway stays registered, because another process may be serving the same ID.
-    let stays = |it: &Registration| replaced.is_cancelled() || (it.is_gateway && ended.is_some());
-    if let Some(registration) = registration.filter(|it| !stays(it)) {
-        registration.deregister(client).await;
-    }
-    if let Some(ended) = ended {
-        ended?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    tracing::info!(target: "connect", "draining connections");
-    shutdown.cancel();
-    tokio::select! {
-        ended = &mut sidecar => ended?,
-        () = stop.wait() => {}
-    }
-    Ok(ExitCode::SUCCESS)
 }
 
 #[cfg(test)]
