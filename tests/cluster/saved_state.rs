@@ -212,6 +212,22 @@ fn state_directory_survives_a_reboot_until_the_token_is_rejected() {
 }
 
 #[test]
+fn stalled_disk_does_not_revive_an_allow() {
+    let mut mesh = Mesh::start("extend-cache", "STATE_DIRECTORY=$PWD/state", "proxy");
+    // Each write first reads this file, and blocks on a pipe.
+    let lease = "$(ls state/*api*.lock | sed s/lock$/lease/)";
+    mesh.client.wait_for_output("ls state/*api*.state | wc -l", "1");
+    mesh.client.machine.stdout(&format!("cp {lease} kept && mkfifo pipe && mv pipe {lease}"));
+    mesh.deny_guest_and_kill_server();
+    mesh.client.machine.kill();
+    mesh.client.kill("api");
+    mesh.client.machine.stdout(&format!("mv kept {lease}"));
+    mesh.start_proxy("api");
+    mesh.wait_for_log("api", "it may be outdated");
+    mesh.client.assert_output(&call_upstream(GUEST, "/"), NO_RESPONSE, 1);
+}
+
+#[test]
 fn down_policy_deny_saves_nothing() {
     let mut mesh = Mesh::start("deny", "STATE_DIRECTORY=$PWD/state", "proxy");
     mesh.server.kill();
