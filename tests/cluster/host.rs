@@ -33,6 +33,10 @@ impl Host {
         self.processes.remove(name).unwrap().kill();
     }
 
+    pub(crate) fn wait_for_exit(&mut self, name: &str) -> std::process::ExitStatus {
+        self.processes.remove(name).unwrap().wait(std::time::Duration::from_secs(30))
+    }
+
     pub(crate) fn process(&self, name: &str) -> &Process {
         &self.processes[name]
     }

@@ -15,6 +15,7 @@ mod diagnosis;
 mod entries;
 mod exclusions;
 mod fixed_seeds;
+mod gateways;
 mod listeners;
 mod model;
 mod operations;

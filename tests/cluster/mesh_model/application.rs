@@ -1,7 +1,12 @@
 //! An instance's application. It responds with its name on one line. For a path that ends with
 //! `Stream`, it repeats that line until the caller leaves. A TCP request is a path on one line.
 
-use std::{convert::Infallible, io, net::Ipv4Addr, time::Duration};
+use std::{
+    convert::Infallible,
+    io,
+    net::{IpAddr, Ipv4Addr},
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use harness::{Machine, local::Local};
@@ -33,6 +38,8 @@ pub(super) struct Application {
     machine: Local,
     task: JoinHandle<()>,
     pub(super) is_hung: watch::Sender<bool>,
+    /// A local address, and the time from which its HTTP requests fail.
+    pub(super) retired: watch::Sender<Option<(IpAddr, Instant)>>,
 }
 
 impl Application {
@@ -41,21 +48,22 @@ impl Application {
         let address = (Ipv4Addr::UNSPECIFIED, instance.port());
         let listener = machine.run(TcpListener::bind(address)).unwrap();
         let (is_hung, hang) = watch::channel(false);
+        let (retired, retirement) = watch::channel(None);
         let task = machine.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 while connections.try_join_next().is_some() {}
-                connections.spawn(serve(stream, instance, hang.clone()));
+                connections.spawn(serve(stream, instance, hang.clone(), retirement.clone()));
             }
         });
-        Self { machine, task, is_hung }
+        Self { machine, task, is_hung, retired }
     }
 
     /// Starts an unrelated program, which closes every connection.
     pub(super) fn close_all(machine: &Machine, listener: TcpListener) -> Self {
         let machine = machine.local();
         let task = machine.spawn(async move { while listener.accept().await.is_ok() {} });
-        Self { machine, task, is_hung: watch::Sender::default() }
+        Self { machine, task, is_hung: watch::Sender::default(), retired: watch::Sender::default() }
     }
 
     /// Closes the port and all connections.
@@ -69,10 +77,16 @@ async fn serve(
     stream: TcpStream,
     instance: Instance,
     mut hang: watch::Receiver<bool>,
+    retired: watch::Receiver<Option<(IpAddr, Instant)>>,
 ) -> anyhow::Result<()> {
     hang.wait_for(|is_hung| !is_hung || instance.0.protocol() != Protocol::Tcp).await?;
     stream.set_nodelay(true)?;
-    let service = service_fn(move |request| respond(request, instance, hang.clone()));
+    let local = stream.local_addr()?.ip();
+    let service = service_fn(move |request| {
+        let is_retired =
+            retired.borrow().is_some_and(|(ip, at)| ip == local && at < Instant::now());
+        respond(request, instance, hang.clone(), if is_retired { 410 } else { 200 })
+    });
     match instance.0.protocol() {
         Protocol::Tcp => serve_tcp(stream, instance).await?,
         Protocol::Http => {
@@ -101,6 +115,7 @@ async fn respond(
     request: Request<Incoming>,
     instance: Instance,
     mut hang: watch::Receiver<bool>,
+    status_code: u16,
 ) -> anyhow::Result<Response<impl Body<Data = Bytes, Error = Infallible>>> {
     hang.wait_for(|is_hung| !is_hung).await?;
     let messages = messages(instance, request.uri().path());
@@ -109,7 +124,10 @@ async fn respond(
     let status = is_grpc.then(|| Frame::trailers(HeaderMap::from_iter([(GRPC_STATUS, 0.into())])));
     let frames = messages.map(Frame::data).chain(tokio_stream::iter(status)).map(Ok);
     let content_type = if is_grpc { "application/grpc" } else { "text/plain" };
-    Ok(Response::builder().header("content-type", content_type).body(StreamBody::new(frames))?)
+    Ok(Response::builder()
+        .status(status_code)
+        .header("content-type", content_type)
+        .body(StreamBody::new(frames))?)
 }
 
 fn messages(instance: Instance, path: &str) -> impl Stream<Item = Bytes> + Unpin + use<> {

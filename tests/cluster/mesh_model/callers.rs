@@ -17,7 +17,7 @@ use super::{
 
 const CALL_PAUSE: Duration = Duration::from_millis(500);
 /// Exceeds the proxies' connect timeout, so that a call can reach a failover target.
-const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// A stream spans several operations. Its successor then takes the current path.
 const STREAM_DURATION: Duration = Duration::from_secs(20);
 

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::{
     application::Application,
     entries::entries,
-    listeners,
+    gateways, listeners,
     model::{Fault, Model},
     registration::Registration,
     topology::{Caller, Dc, Instance, Node, Part},
@@ -33,7 +33,7 @@ use crate::{
 pub(super) struct Deployment {
     /// The applications and proxies in the catalog.
     registered: BTreeSet<Part>,
-    applications: BTreeMap<Instance, Application>,
+    pub(super) applications: BTreeMap<Instance, Application>,
     pub(super) port_holder: Option<Application>,
     /// The request that creates each proxy's token.
     tokens: BTreeMap<Part, Value>,
@@ -52,6 +52,7 @@ impl Deployment {
         }
         mesh.run_snapshot_command(Node::Server(Dc::Dc2, 1), "save");
         listeners::write_certificate(&mesh, model);
+        gateways::publish_external_addresses(&mesh, model);
         mesh.write_entries(model);
         let instances = model.instances.iter().flat_map(|instance| instance.processes());
         let callers = Caller::ALL.map(Part::Caller);
@@ -105,7 +106,7 @@ impl Deployment {
         &self.hosts[&node].machine
     }
 
-    fn host_of(&mut self, part: Part) -> &mut Host {
+    pub(super) fn host_of(&mut self, part: Part) -> &mut Host {
         self.hosts.get_mut(&part.node().unwrap()).unwrap()
     }
 
@@ -263,7 +264,7 @@ impl Deployment {
         }
     }
 
-    fn signal(&mut self, part: Part, signal: Signal) {
+    pub(super) fn signal(&mut self, part: Part, signal: Signal) {
         self.for_each_process(part, |mesh, part| match part {
             Part::Agent(_) => mesh.host_of(part).machine.signal(signal),
             // Applications are tasks of the test's process.

@@ -30,8 +30,12 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny must hold throughout.
-pub(super) const ROUTINE_WORK: [Operation; 6] = [
+pub(super) const ROUTINE_WORK: [Operation; 10] = [
     SetIntention(Source::Caller(Caller::Web), Service::Feed, Some(Access::Deny)),
+    MoveLegacy,
+    RenewCertificate,
+    Drain(Part::Caller(Caller::ApiGateway)),
+    Drain(Part::TerminatingGateway(Dc::Dc1, 1)),
     UpgradeAgent(Node::Apps(Dc::Dc2, 2)),
     UpgradeAgent(Node::Server(Dc::Dc1, 1)),
     RestartWithoutServers(SIDECAR),

@@ -28,28 +28,33 @@ pub(super) fn tls_listener() -> Value {
     json!({"Name": TLS_LISTENER, "Port": TLS_PORT, "Protocol": "tcp", "TLS": tls})
 }
 
-pub(super) fn write_certificate(mesh: &Deployment, model: &Model) {
+/// Returns the certificate as PEM.
+pub(super) fn write_certificate(mesh: &Deployment, model: &Model) -> String {
     let mut parameters = CertificateParams::new(["mesh.test".to_owned()]).unwrap();
     if model.is_certificate_expired {
         parameters.not_after = (SystemTime::now() + SHORT_LIFETIME).into();
     }
     let key = KeyPair::generate().unwrap();
+    let pem = parameters.self_signed(&key).unwrap().pem();
     let entry = json!({
         "Kind": "inline-certificate", "Name": TLS_LISTENER,
-        "Certificate": parameters.self_signed(&key).unwrap().pem(), "PrivateKey": key.serialize_pem(),
+        "Certificate": pem, "PrivateKey": key.serialize_pem(),
     });
     write_entry(mesh.server(model, Dc::Dc1), &entry);
+    pem
 }
 
 /// Returns once a real client sees the effect.
 pub(super) fn replace_certificate(mesh: &Deployment, model: &Model) {
-    write_certificate(mesh, model);
+    let pem = write_certificate(mesh, model);
     let check = format!(
-        "openssl s_client -connect 127.0.0.1:{TLS_PORT} </dev/null | openssl x509 -checkend 0"
+        "openssl s_client -connect 127.0.0.1:{TLS_PORT} </dev/null >served; cat served; \
+         openssl x509 -in served -checkend 0"
     );
     wait_for("the gateway's certificate", || {
         let output = mesh.machine(Node::Callers(Caller::ApiGateway.dc())).sh(&check);
-        (output.status.success() != model.is_certificate_expired)
+        let is_served = String::from_utf8_lossy(&output.stdout).contains(pem.trim());
+        (is_served && output.status.success() != model.is_certificate_expired)
             .then_some(())
             .ok_or_else(|| format!("{output:?}"))
     });

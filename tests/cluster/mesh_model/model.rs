@@ -60,6 +60,8 @@ pub(super) struct Model {
     pub(super) taken_port: Option<Service>,
     /// Concerns the API gateway's TLS listener, which leads to [`Service::Db`].
     pub(super) is_certificate_expired: bool,
+    /// Whether the host names of [`Service::Legacy`] have their second address.
+    pub(super) is_legacy_moved: bool,
     pub(super) wan_round_trip_ms: u16,
     /// Root rotations since the last state without a fault.
     pub(super) missed_rotations: u8,
@@ -103,6 +105,7 @@ impl Model {
             faults: BTreeMap::new(),
             taken_port: None,
             is_certificate_expired: false,
+            is_legacy_moved: false,
             wan_round_trip_ms: 0,
             missed_rotations: 0,
         }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use self::Operation::*;
 use super::{
     deployment::Deployment,
-    listeners,
+    gateways, listeners,
     model::{Access, Fault, Mode, Model, Resolver, Source},
     operator,
     registration::Registration,
@@ -54,6 +54,10 @@ pub(super) enum Operation {
     UpgradeAgent(Node),
     /// Restores a snapshot without any entry, instance or proxy token in the secondary.
     RestoreSecondary,
+    Drain(Part),
+    RenewCertificate,
+    /// Gives the host names of the external service other addresses.
+    MoveLegacy,
 }
 
 type Generator = fn(&mut StdRng, &Model) -> Option<Operation>;
@@ -101,6 +105,9 @@ const GENERATORS: &[(u32, Generator)] = &[
     (2, |rng, model| process(rng, model).map(RestartWithoutServers)),
     (3, |rng, _| Some(UpgradeAgent(one_of(rng, Node::all())))),
     (1, |_, _| Some(RestoreSecondary)),
+    (4, |rng, model| process(rng, model).map(Drain)),
+    (1, |_, _| Some(RenewCertificate)),
+    (2, |_, _| Some(MoveLegacy)),
 ];
 
 const MODES: [Mode; 3] = [Mode::None, Mode::Local, Mode::Remote];
@@ -134,6 +141,8 @@ impl Operation {
             RotateRoot
                 | Rebuild
                 | RestoreSecondary
+                | Drain(_)
+                | RenewCertificate
                 | Restart(_)
                 | RestartWithoutServers(_)
                 | UpgradeAgent(_)
@@ -173,6 +182,10 @@ impl Operation {
             {
                 model.is_certificate_expired = it
             }
+            RenewCertificate => SetCertificateExpired(false).update(model)?,
+            MoveLegacy => model.is_legacy_moved ^= true,
+            Drain(it)
+                if model.faults.is_empty() && model.taken_port.is_none() && is_gateway(it) => {}
             RotateRoot if model.missed_rotations < MAX_MISSED_ROTATIONS => {
                 model.missed_rotations += 1
             }
@@ -217,7 +230,11 @@ impl Operation {
                 mesh.port_holder = Some(listeners::take_port(mesh, after, service))
             }
             FreePort => mesh.port_holder.take().unwrap().kill(),
-            SetCertificateExpired(_) => listeners::replace_certificate(mesh, after),
+            MoveLegacy => gateways::publish_external_addresses(mesh, after),
+            Drain(part) => gateways::drain(mesh, after, part),
+            SetCertificateExpired(_) | RenewCertificate => {
+                listeners::replace_certificate(mesh, after)
+            }
             RotateRoot => mesh.rotate_root(after),
             Rebuild => operator::restore_and_rebuild(mesh, after),
             DelayWan(_) => mesh.delay_wan(after),
@@ -242,7 +259,7 @@ impl Operation {
             SetLegacyLinked(_) => {
                 Dc::ALL.map(|dc| (Part::TerminatingGateway(dc, 1), Fault::Killed)).into()
             }
-            Restart(part) => vec![(part, Fault::Killed)],
+            Restart(part) | Drain(part) => vec![(part, Fault::Killed)],
             RestartWithoutServers(part) => {
                 vec![(part, Fault::Killed), reconnect(part.node().unwrap().dc())]
             }
@@ -269,6 +286,10 @@ fn reconnect(dc: Dc) -> (Part, Fault) {
 fn is_intact(model: &Model, instance: Instance) -> bool {
     let works = |part| model.is_passing(part) && !model.has_fault(part);
     Instance::all().any(|it| it == instance) && instance.processes().into_iter().all(works)
+}
+
+fn is_gateway(part: Part) -> bool {
+    Part::gateways().any(|it| it == part) || matches!(part, Part::Caller(it) if it.is_gateway())
 }
 
 fn can_break(model: &Model, part: Part, fault: Fault) -> bool {

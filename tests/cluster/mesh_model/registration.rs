@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::{
     entries::{MESH_GATEWAY, TERMINATING_GATEWAY},
+    gateways::external_host,
     topology::{Caller, Part, Service},
 };
 
@@ -63,6 +64,9 @@ impl Registration {
         let mut definition = json!({"ID": id, "Name": service, "Port": port, "Checks": [check]});
         if let Part::Application(instance) | Part::Sidecar(instance) = part {
             definition["Meta"]["version"] = instance.version().name().into();
+            if instance.is_external() {
+                definition["Address"] = external_host(instance.node()).into();
+            }
         }
         if let Some(kind) = gateway {
             definition["Kind"] = format!("{kind}-gateway").into();
@@ -88,18 +92,25 @@ impl Registration {
         definition
     }
 
+    pub(super) fn admin_address(&self) -> String {
+        format!("127.0.0.1:{}", self.port - 2000)
+    }
+
     /// Returns the shell command of a proxy.
     pub(super) fn command(&self, token: &str) -> String {
         let flags = format!("-token={token} -proxy-id={}", self.id);
         let is_envoy = self.part == Part::Caller(Caller::EnvoyShop)
             || matches!(self.part, Part::Sidecar(instance) if instance.has_envoy());
         match self.gateway {
-            Some(kind) => format!("consul connect proxy {flags} -gateway={kind}"),
+            Some(kind) => format!(
+                "consul connect proxy {flags} -gateway={kind} -admin-bind={}",
+                self.admin_address()
+            ),
             None if is_envoy => format!(
-                "consul connect envoy {flags} -envoy-binary='{}' -admin-bind=127.0.0.1:{} \
+                "consul connect envoy {flags} -envoy-binary='{}' -admin-bind={} \
                  -- --concurrency 1",
                 tools::envoy().display(),
-                self.port - 2000
+                self.admin_address()
             ),
             None => format!("consul connect proxy {flags}"),
         }
