@@ -224,6 +224,7 @@ impl Gateway {
             .or_else(|| (!has_mesh_key).then(|| "waiting for a certificate".to_owned()))
             .or_else(|| self.certificates.missing_files())
             .or_else(|| self.certificates.first_problem().filter(|_| is_unusable))
+            .or_else(|| is_unusable.then(|| "no listener has a usable certificate".to_owned()))
     }
 
     /// A listener without TLS keeps the gateway in service. It may carry the renewal's challenge.
@@ -233,7 +234,13 @@ impl Gateway {
             .listeners
             .iter()
             .any(|it| it.tls.is_none() && (it.https_redirect.is_none() || it.trusted_hops > 0));
-        self.certificates.unusable_from().filter(|_| !serves_plaintext)
+        // The servers omit a certificate whose entry is missing.
+        let has_none = self.settings.certificates.is_empty()
+            && self.settings.listeners.iter().any(|it| it.tls.is_some());
+        self.certificates
+            .unusable_from()
+            .or(has_none.then_some(i64::MIN))
+            .filter(|_| !serves_plaintext)
     }
 
     /// The port opens only once the gateway is ready, so that a TCP check can tell.

@@ -8,6 +8,7 @@ mod certificates;
 mod changes;
 mod deployment;
 mod diagnosis;
+mod differential;
 mod fixture;
 mod forwarding;
 mod http2_clients;
@@ -17,6 +18,7 @@ mod manual;
 mod protocols;
 mod readiness;
 mod routes;
+mod slow_readers;
 mod status;
 
 use self::fixture::Edge;
@@ -79,6 +81,8 @@ fn api_gateway_does_not_trust_its_clients() {
             forwarding::only_trusted_hops_name_the_client,
             forwarding::proxy_protocol_names_the_client,
             forwarding::plain_requests_are_redirected_to_https,
+            forwarding::listener_adds_forwarded_headers_and_hsts,
+            forwarding::only_acme_routes_are_exempt_from_the_redirect,
             forwarding::access_log_describes_the_client,
             limits::max_connections_applies_to_each_client,
         ]

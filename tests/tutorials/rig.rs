@@ -6,6 +6,7 @@ pub(crate) mod grpc;
 pub(crate) mod http1;
 pub(crate) mod jwt;
 pub(crate) mod mesh;
+pub(crate) mod nginx;
 pub(crate) mod pages;
 pub(crate) mod resources;
 pub(crate) mod tls;

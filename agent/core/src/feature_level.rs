@@ -113,6 +113,8 @@ pub const SECONDARY_RESTORE_LEVEL: u32 = 17;
 
 /// The level at which a renewed root certificate replaces its predecessor.
 pub const ROOT_RENEWAL_LEVEL: u32 = 17;
+/// The feature level that adds the `Headers` of listeners, and CORS origins such as `https://*`.
+pub const EDGE_OPTIONS_LEVEL: u32 = 17;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

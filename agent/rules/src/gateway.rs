@@ -14,10 +14,10 @@ mod tests;
 
 pub use self::{
     cors::{Cors, preflight_method},
-    forwarded::{Client, ForwardingTrust},
+    forwarded::{Client, FORWARDED_HOST, ForwardingTrust},
     hosts::{HostMap, HostPattern},
     matches::RouteMatches,
     path_change::{PathChange, has_dot_segment},
     redirect::Redirect,
-    route::{Route, Split, check_route, check_usable_route},
+    route::{Route, Split, check_route, check_usable_route, is_acme_route},
 };

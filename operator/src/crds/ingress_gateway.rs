@@ -64,6 +64,17 @@ pub struct Listener {
     /// Redirects the requests that clients send without TLS.
     #[schemars(rename = "redirectToHTTPS")]
     pub https_redirect: Option<HttpsRedirect>,
+    /// Headers that the listener adds for all of its services.
+    pub headers: Option<ListenerHeaders>,
+}
+
+/// Headers of a listener.
+#[derive(JsonSchema)]
+pub struct ListenerHeaders {
+    /// Adds `x-forwarded-host`, `x-forwarded-port` and `x-real-ip` to requests.
+    pub forwarded: Option<bool>,
+    /// The `strict-transport-security` header of responses over HTTPS, such as `max-age=31536000`.
+    pub hsts: Option<String>,
 }
 
 /// The clients of a listener, and the load balancers in front of it.

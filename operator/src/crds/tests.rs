@@ -102,6 +102,7 @@ fn ingress_gateway_has_the_options_that_consul_lacks() {
     let listener = json!({
         "port": 8080, "protocol": "http", "services": [{"name": "web", "cors": cors}],
         "clients": {"trustedHops": 1, "trustedProxies": ["10.0.0.0/24"]}, "redirectToHTTPS": {},
+        "headers": {"forwarded": true, "hsts": "max-age=1"},
     });
     let schema = &kind.spec()["properties"]["listeners"]["items"]["properties"];
     assert!(listener.as_object().unwrap().keys().all(|field| schema[field].is_object()));
@@ -112,5 +113,6 @@ fn ingress_gateway_has_the_options_that_consul_lacks() {
     let listener = &gateway.listeners[0];
     assert_eq!(listener.clients.as_ref().unwrap().trusted_proxies, ["10.0.0.0/24"]);
     assert!(listener.https_redirect.is_some());
+    assert!(listener.headers.as_ref().is_some_and(|it| it.forwarded && it.hsts == "max-age=1"));
     assert_eq!(listener.services[0].cors.as_ref().unwrap().allow_origins, ["https://example.com"]);
 }

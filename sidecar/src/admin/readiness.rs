@@ -44,6 +44,16 @@ impl Handle {
         self.proxies().try_for_each(|proxy| proxy.check_this_proxy())
     }
 
+    /// Like [`Self::check`], but also fails in maintenance mode. That mode must not block a start or
+    /// an upgrade.
+    pub(crate) fn check_for_traffic(&self) -> Result<(), String> {
+        self.check()?;
+        match self.0.snapshot.borrow().gateway.as_ref().is_some_and(|it| it.is_in_maintenance) {
+            true => Err("the gateway is in maintenance mode".to_owned()),
+            false => Ok(()),
+        }
+    }
+
     /// Returns a handle for every proxy in this sidecar, starting with `self`. A sidecar runs one
     /// proxy per service of the application.
     fn proxies(&self) -> impl Iterator<Item = Self> {
@@ -71,13 +81,13 @@ impl Handle {
         Ok(())
     }
 
-    /// Like [`Self::check`], but waits up to [`PROBE_WAIT`] if the sidecar has never been ready.
+    /// Like [`Self::check_for_traffic`], but waits up to [`PROBE_WAIT`] for a starting sidecar.
     pub(crate) async fn probe(&self) -> Result<(), String> {
         if self.proxies().any(|proxy| !proxy.0.was_ready.load(Relaxed)) {
             // Ignore a timeout, because `self.check()` reports why the sidecar is not ready.
             drop(timeout(PROBE_WAIT, self.ready()).await);
         }
-        self.check()
+        self.check_for_traffic()
     }
 
     /// Logs the duration of each startup step once the sidecar is ready. Never returns.

@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, net::SocketAddr, sync::Arc};
 
+use http::HeaderValue;
 use lictor_api::mesh::v1;
 use lictor_rules::{
     InvalidRule,
@@ -68,6 +69,8 @@ pub(super) struct ListenerSettings {
     pub(super) proxy_protocol: bool,
     pub(super) trust: ForwardingTrust,
     pub(super) https_redirect: Option<Redirect>,
+    pub(super) adds_forwarded_headers: bool,
+    pub(super) hsts: Option<HeaderValue>,
     pub(super) max_header_bytes: u32,
     pub(super) max_connections_per_client: Option<usize>,
 }
@@ -89,6 +92,8 @@ impl ListenerSettings {
             bind_address(address, message.port).ok_or_else(invalid)
         };
         let redirect = message.https_redirect.as_ref().map(|it| Redirect::compile(it, None));
+        let hsts = HeaderValue::try_from(&message.hsts)
+            .map_err(|_| InvalidRule("Headers.HSTS is not a header value".to_owned()))?;
         let per_client = message.max_connections_per_client as usize;
         Ok(Self {
             addresses: message.addresses.iter().map(parse).collect::<Result<_, _>>()?,
@@ -98,6 +103,8 @@ impl ListenerSettings {
             proxy_protocol: message.proxy_protocol,
             trust: ForwardingTrust::compile(message)?,
             https_redirect: redirect.transpose()?,
+            adds_forwarded_headers: message.adds_forwarded_headers,
+            hsts: Some(hsts).filter(|it| !it.is_empty()),
             max_header_bytes: message.max_header_bytes,
             max_connections_per_client: Some(per_client).filter(|limit| *limit > 0),
         })

@@ -9,11 +9,11 @@ use std::{
     time::Instant,
 };
 
-use http::{HeaderName, HeaderValue, Response, StatusCode, Version, header, request::Parts};
+use http::{HeaderValue, Response, StatusCode, Version, header, request::Parts};
 use lictor_l7::{server::Handler, session::Session};
 use lictor_rules::{
     Variables,
-    gateway::{Client, Redirect, Split, preflight_method},
+    gateway::{Client, FORWARDED_HOST, Redirect, Split, preflight_method},
     normalize_request,
 };
 use lictor_sidecar_base::capacity::Connection;
@@ -30,8 +30,6 @@ use crate::{
     traffic::SeriesHint,
     virtual_host::{HostChain, MeteredRoute},
 };
-
-const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 /// The memory of a request apart from its head, including an HTTP/1 connection to its backend.
 const REQUEST_BYTES: usize = 48 << 10;
@@ -113,9 +111,12 @@ impl Handler<TrackedRequest> for GatewayRequests {
     fn handle(self: Arc<Self>, mut head: Parts, mut exchange: Box<Exchange>) -> PendingResponse {
         Box::pin(async move {
             let config = self.listener.config();
-            let routed = match self.find_route(&config, &mut head, &mut exchange) {
+            let mut client = self.sender;
+            let routed = match self.find_route(&config, &mut client, &mut head, &mut exchange) {
                 Ok(routed) => routed,
-                Err(reply) => return self.announce_shutdown(head.version, reply.send(exchange)),
+                Err(reply) => {
+                    return self.finish(&config, client, head.version, reply.send(exchange));
+                }
             };
             let actions = &routed.route.actions;
             let origin =
@@ -147,7 +148,7 @@ impl Handler<TrackedRequest> for GatewayRequests {
             if let Some(cors) = &actions.cors {
                 cors.apply(origin.as_ref(), response.headers_mut());
             }
-            self.announce_shutdown(head.version, response)
+            self.finish(&config, client, head.version, response)
         })
     }
 }
@@ -185,13 +186,18 @@ impl GatewayRequests {
         }
     }
 
-    /// Tells the client to use a new connection for its next request, if the gateway is shutting
-    /// down. Only a response can say so without a race against that request.
-    fn announce_shutdown(
+    /// Adds the listener's headers. During a shutdown, also tells the client to use a new connection.
+    /// Only a response can say so without a race against the next request.
+    fn finish(
         &self,
+        config: &ListenerConfig,
+        client: Client,
         version: Version,
         mut response: Response<ResponseBody>,
     ) -> Response<ResponseBody> {
+        if let Some(hsts) = config.settings.hsts.as_ref().filter(|_| client.is_https) {
+            response.headers_mut().insert(header::STRICT_TRANSPORT_SECURITY, hsts.clone());
+        }
         if !self.listener.environment.state.is_shutting_down.load(Relaxed) {
             return response;
         }
@@ -205,10 +211,11 @@ impl GatewayRequests {
         response
     }
 
-    /// Admits and normalizes a request, and returns its route.
+    /// Admits and normalizes a request, and returns its route. Updates `resolved` behind a proxy.
     fn find_route<'a>(
         &self,
         config: &'a ListenerConfig,
+        resolved: &mut Client,
         head: &mut Parts,
         exchange: &mut Exchange,
     ) -> Result<Routed<'a>, Reply> {
@@ -224,23 +231,30 @@ impl GatewayRequests {
             .sender
             .resolve(&mut head.headers, hops, &self.sender_address)
             .map_err(bad_request)?;
+        *resolved = client;
+        if settings.adds_forwarded_headers {
+            client.add_forwarded_headers(&mut head.headers);
+        }
         if let Some(edge) = exchange.record.telemetry.edge() {
             edge.client = client.address.ip();
         }
         policies.jwt_providers.remove_payload_headers(&mut head.headers);
         normalize_request(head, &policies.normalization)
             .map_err(|error| Reply::Failure(normalization_refusal(error)))?;
-        if let Some(redirect) = settings.https_redirect.as_ref().filter(|_| !client.is_https) {
-            return Err(Reply::redirect(redirect, head, client));
-        }
         // `resolve` has checked that the header is a host, so the messages can quote it.
         let name =
             head.headers.get(header::HOST).and_then(|it| it.to_str().ok()).unwrap_or_default();
-        let Some(first) = config.hosts.find(name) else {
+        let hosts =
+            config.hosts.find(name).map(|first| HostChain { first, all: &config.hosts_source });
+        if let Some(redirect) = settings.https_redirect.as_ref().filter(|_| !client.is_https)
+            && !hosts.and_then(|it| it.find(head)).is_some_and(|it| it.actions.is_acme)
+        {
+            return Err(Reply::redirect(redirect, head, client));
+        }
+        let Some(hosts) = hosts else {
             let reason = format_args!("the listener has no routes for the host {name:?}");
             return Err(Outcome::because(Class::NoRoute, reason).into());
         };
-        let hosts = HostChain { first, all: &config.hosts_source };
         if let Some(reply) = answer_preflight(hosts, head) {
             return Err(reply);
         }
@@ -254,7 +268,7 @@ impl GatewayRequests {
         if head.uri.path() != "/ready" {
             return Outcome::because(Class::NoRoute, "the health port serves only /ready").into();
         }
-        match Handle(Arc::clone(&self.listener.environment.state)).check() {
+        match Handle(Arc::clone(&self.listener.environment.state)).check_for_traffic() {
             Ok(()) => Reply::Success(Reply::with_status(StatusCode::OK)),
             Err(reason) => Outcome::because(Class::NotReady, reason).into(),
         }

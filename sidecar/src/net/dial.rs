@@ -29,6 +29,8 @@ use crate::net::race::{BoxFuture, first_completed};
 
 /// How long resolved addresses are used without a new lookup.
 const DNS_CACHE_TTL: Duration = Duration::from_secs(5);
+/// After such a pause, a request waits for a lookup instead of using a pooled connection.
+const MAX_UNCHECKED_TIME: Duration = Duration::from_secs(15);
 /// Maximum number of cached names. A full cache is cleared.
 const MAX_CACHED_HOST_NAMES: usize = 1024;
 /// Delay before the next address is tried in parallel.
@@ -92,7 +94,11 @@ impl DnsCache {
             return Ok(connect_address((address, port).into()).await?);
         }
         *is_resolving = true;
-        let addresses = self.lookup(host, DNS_CACHE_TTL).await?;
+        let mut addresses = self.lookup(host, DNS_CACHE_TTL).await?;
+        // Connections spread over the addresses of the preferred IP family.
+        if let Some(preferred) = addresses.chunk_by_mut(|a, b| a.is_ipv4() == b.is_ipv4()).next() {
+            preferred.rotate_left(rand::random_range(0..preferred.len()));
+        }
         *is_resolving = false;
         Ok(connect(&addresses, port).await?)
     }
@@ -132,7 +138,8 @@ impl DnsCache {
             return true;
         }
         let (mut entries, now) = (self.lock_entries(), Instant::now());
-        let Some(known) = entries.get_mut(host) else { return false };
+        let known = entries.get_mut(host).filter(|it| now < it.checked + MAX_UNCHECKED_TIME);
+        let Some(known) = known else { return false };
         if now >= known.checked + DNS_CACHE_TTL {
             known.checked = now;
             let (cache, host) = (Arc::clone(self), host.to_owned());
@@ -235,6 +242,21 @@ mod tests {
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
+
+    #[tokio::test]
+    async fn connections_spread_over_the_addresses_of_a_host() {
+        let first = TcpListener::bind("127.0.7.1:0").await.unwrap();
+        let port = first.local_addr().unwrap().port();
+        let second = TcpListener::bind(("127.0.7.2", port)).await.unwrap();
+        let mut unused = Vec::from([&first, &second].map(|it| it.local_addr().unwrap().ip()));
+        let cache = DnsCache::default();
+        cache.cache_addresses("two.test", unused.clone(), Instant::now() + 100 * DNS_CACHE_TTL);
+        for _ in 0..40 {
+            let used = cache.dial("two.test", port).await.unwrap().peer_addr().unwrap().ip();
+            unused.retain(|it| *it != used);
+        }
+        assert!(unused.is_empty(), "{unused:?}");
+    }
 
     #[tokio::test]
     async fn tries_next_address_when_first_is_unresponsive() {

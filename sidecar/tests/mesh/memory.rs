@@ -7,7 +7,7 @@ use std::{io, net::SocketAddr};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpSocket, TcpStream},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use crate::support::{
@@ -96,5 +96,11 @@ async fn rejects_new_connections_until_stalled_ones_can_be_reset() {
         [&store, &web].iter().any(|sidecar| sidecar.log().contains("result=\"memory_pressure\""))
     })
     .await;
-    eventually("a connection is admitted", || async { connect(&web).await.is_ok() }).await;
+    // A reader counts as stopped after 30 seconds.
+    let admitted = async {
+        while connect(&web).await.is_err() {
+            sleep(TEST_TIMEOUT / 100).await;
+        }
+    };
+    timeout(3 * TEST_TIMEOUT, admitted).await.expect("a connection is admitted");
 }

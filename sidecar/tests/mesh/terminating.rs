@@ -261,8 +261,10 @@ async fn gateway_presents_its_client_certificate() {
     };
     egress.update("bank", |linked| linked.tls.as_mut().unwrap().client = Some(client));
     expect_page(bind, "GET /", "alpn=").await;
+    let replaced = std::time::Instant::now();
     write_file(folder.path(), "client.key", &ca.server_leaf("other.test").1);
     egress.expect_failure(bind, "use the certificate's own key").await;
+    assert!(replaced.elapsed().as_secs() >= 5, "the previous pair has a grace period");
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use harness::eventually;
 use serde_json::json;
 
-use super::fixture::{Edge, is_rejected, tls_listener};
+use super::fixture::{Edge, GATEWAY, is_rejected, prefix_rule, tls_listener};
 use crate::rig::{client::Client, tls::TLS_13};
 
 const TRUSTED: [u8; 4] = [127, 0, 0, 5];
@@ -119,5 +119,45 @@ pub(super) fn access_log_describes_the_client(edge: &mut Edge) {
         "headers_ms=",
     ] {
         assert!(line.contains(field), "{field} in {line}");
+    }
+}
+
+pub(super) fn listener_adds_forwarded_headers_and_hsts(edge: &mut Edge) {
+    let listener = json!({
+        "Headers": { "Forwarded": true, "HSTS": "max-age=60" },
+        "Clients": { "TrustedHops": 1, "TrustedProxies": ["127.0.0.5"] },
+    });
+    let client = edge
+        .serve("headers", listener, &[prefix_rule("/cart", "blue")])
+        .with_host("shop.test:8080");
+    client.wait_for_outcome("GET /cart", "blue");
+    let sent = [CLAIMED, ["x-forwarded-host: outer.test", "x-real-ip: 192.0.2.1"]].concat();
+    for (source, hsts, expected) in [
+        (UNTRUSTED, "", ["shop.test:8080", "8080", "127.0.0.6"]),
+        (TRUSTED, "max-age=60", ["outer.test", "443", "198.51.100.7"]),
+    ] {
+        for request in ["GET /cart", "GET /unrouted"] {
+            let response = client.with_source(source).send(request, &sent);
+            assert_eq!(response.header_values("strict-transport-security").concat(), hsts);
+        }
+        let (request, names) =
+            (edge.blue.take_last_request(), ["x-forwarded-host", "x-forwarded-port", "x-real-ip"]);
+        assert_eq!(names.map(|name| request.header_values(name).concat()), expected);
+    }
+}
+
+pub(super) fn only_acme_routes_are_exempt_from_the_redirect(edge: &mut Edge) {
+    let rules = [prefix_rule("/.well-known/acme-challenge/", "green"), prefix_rule("/", "blue")];
+    let client = edge.serve("acme", json!({}), &rules);
+    client.wait_for_outcome("GET /", "blue");
+    edge.replace_listener(client, json!({ "Name": "acme", "RedirectToHTTPS": {} }));
+    eventually("the redirect", || (client.send("GET /", &[]).status() == 308).then_some(()));
+    assert_eq!(client.outcome("GET /.well-known/acme-challenge/a", &[]), "green");
+    assert_eq!(client.send("GET /.well-known/acme-challenge/../../cart", &[]).status(), 308);
+
+    edge.mesh.write_entry("service-defaults", GATEWAY, json!({ "MaxInboundConnections": 1 }));
+    let report = crate::text(&edge.mesh.agent.cli(&["doctor"]));
+    for finding in ["http-route/acme: Rules[1]", "service-defaults/edge"] {
+        assert!(report.contains(finding), "{report}");
     }
 }

@@ -1,6 +1,10 @@
 //! Runs the examples of the gateway pages, in reading order and on one mesh.
 
-use std::time::{Duration, Instant};
+use std::{
+    fs,
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use harness::{Agent, Process, deadline, ports, tools, wait::pause};
@@ -12,19 +16,20 @@ use crate::{
         jwt::TokenIssuer,
         mesh::Mesh,
         pages::{self, Block},
+        tls::{Certificate, ca_pem},
     },
     text,
 };
 
-const PAGES: [&str; 2] = ["vms/gateways.md", "reference/gateways.md"];
+const PAGES: [&str; 3] = ["vms/gateways.md", "vms/certbot.md", "reference/gateways.md"];
 /// The ports that the examples open.
-const PORTS: [&str; 5] = ["9001", "9002", "9080", "9081", "9443"];
+const PORTS: [&str; 7] = ["9081", "9443", "9001", "9002", "9080", "9402", "9403"];
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 #[test]
-#[ignore = "needs curl and openssl"]
+#[ignore = "needs curl, openssl, certbot and pebble"]
 fn examples_work_in_reading_order() {
-    tools::require(&["curl", "openssl"]);
+    tools::require(&["curl", "openssl", "certbot", "pebble"]);
     let mut mesh = Mesh::start_without_entries();
     let _api = mesh.start_instance("api", "api-1");
     let key_set = STANDARD.encode(TokenIssuer::generate().key_set().to_string());
@@ -33,6 +38,8 @@ fn examples_work_in_reading_order() {
 
     let free_ports = PORTS.map(|_| ports::free().to_string());
     let (agent, mut gateways) = (&mesh.agent, Vec::new());
+    let [http_port, https_port, ..] = &free_ports;
+    let _acme = start_acme_server(agent, http_port);
     for section in PAGES.into_iter().flat_map(pages::read_sections) {
         let place = format!("{}, {:?}", section.page, section.heading);
         for mut block in section.blocks {
@@ -46,8 +53,52 @@ fn examples_work_in_reading_order() {
             }
         }
     }
-    assert_eq!(gateways.len(), 2);
+    assert_eq!(gateways.len(), 3);
+    let text = format!(
+        "openssl s_client -connect 127.0.0.1:{https_port} < /dev/null | openssl x509 | \
+         cmp - letsencrypt/archive/shop.example.com/cert2.pem"
+    );
+    run_until_expected(agent, &Block { language: "sh".into(), text, sample: None }, "the renewal");
     assert_eq!(agent.get_json("/v1/internal/gateways")["Problems"], json!([]));
+}
+
+/// Starts a CA that validates challenges at `http_port`, and a name server that always returns
+/// 127.0.0.1. Points certbot to that CA.
+fn start_acme_server(agent: &Agent, http_port: &str) -> [Process; 2] {
+    let [acme, dns, management] = [(); 3].map(|()| format!("127.0.0.1:{}", ports::free()));
+    let Certificate { pem, key_pem, .. } = Certificate::issue(&["127.0.0.1"]);
+    let pebble = json!({ "pebble": {
+        "listenAddress": acme, "httpPort": http_port.parse::<u16>().unwrap(),
+        "certificate": "acme.pem", "privateKey": "acme.pem",
+    } });
+    let directories = ["config", "work", "logs"].map(|it| format!("{it}-dir = letsencrypt\n"));
+    fs::create_dir(agent.dir().join("letsencrypt")).unwrap();
+    for (name, text) in [
+        ("acme.pem", pem + &key_pem),
+        ("acme-ca.pem", ca_pem()),
+        ("pebble.json", pebble.to_string()),
+        ("letsencrypt/cli.ini", format!("server = https://{acme}/dir\n{}", directories.concat())),
+    ] {
+        fs::write(agent.dir().join(name), text).unwrap();
+    }
+    [
+        format!(
+            "pebble-challtestsrv -dns01 {dns} -management {management} -http01= -https01= \
+                 -tlsalpn01= -defaultIPv6= > dns.log"
+        ),
+        format!(
+            "env PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 PEBBLE_AUTHZREUSE=0 no_proxy='*' \
+                 pebble -config pebble.json -dnsserver {dns} > pebble.log"
+        ),
+    ]
+    .map(|line| start_in_background(agent, &line))
+}
+
+fn shell(agent: &Agent, script: &str) -> Command {
+    let mut command = pages::shell(agent, script);
+    command.env("no_proxy", "*").env("XDG_CONFIG_HOME", agent.dir());
+    command.env("REQUESTS_CA_BUNDLE", "acme-ca.pem");
+    command
 }
 
 /// Replaces only whole numbers, because a free port can contain the digits of another port.
@@ -69,9 +120,9 @@ fn start_in_background(agent: &Agent, line: &str) -> Process {
 
 /// Retries, because the pages do not wait for a gateway to start.
 fn run_until_expected(agent: &Agent, block: &Block, place: &str) {
-    let limit = Instant::now() + TIMEOUT;
+    let limit = Instant::now() + 3 * TIMEOUT;
     loop {
-        let output = deadline::output(pages::shell(agent, &block.text).env("no_proxy", "*"));
+        let output = deadline::output(&mut shell(agent, &block.text));
         let output = output.unwrap();
         let report = format!("{place}:\n{}{}", block.text, text(&output));
         assert!(!String::from_utf8_lossy(&output.stderr).contains("Warning"), "{report}");

@@ -60,6 +60,21 @@ fn gateway_is_ready_only_while_it_can_serve() {
     use_certificates(&["shop"]);
     health.wait_until_ready("the health port");
 
+    let deleted =
+        mesh.agent.cli(&["config", "delete", "-kind=file-system-certificate", "-name=shop"]);
+    assert!(deleted.status.success());
+    health.wait_for_outcome("GET /ready", "503 not_ready");
+    use_certificates(&["shop"]);
+    health.wait_until_ready("the health port");
+
+    for path in ["/v1/agent/maintenance", "/v1/agent/service/maintenance/edge"] {
+        mesh.agent.put(&format!("{path}?enable=true"), "");
+        health.wait_for_outcome("GET /ready", "503 not_ready");
+        wait_for_certificate(secure, &certificate);
+        mesh.agent.put(&format!("{path}?enable=false"), "");
+        health.wait_until_ready("the health port");
+    }
+
     gateway.signal(Signal::SIGTERM);
     health.wait_for_outcome("GET /ready", "503 not_ready");
     wait_for_certificate(secure, &certificate);

@@ -32,6 +32,10 @@ pub(crate) static TLS_12: LazyLock<TlsConfig> =
 pub(crate) static TLS_13: LazyLock<TlsConfig> =
     LazyLock::new(|| Arc::new(client_config(CA.der().clone(), &version::TLS13)));
 
+pub(crate) fn ca_pem() -> String {
+    CA.pem()
+}
+
 /// A server certificate from the test CA.
 pub(crate) struct Certificate {
     pub(crate) der: CertificateDer<'static>,

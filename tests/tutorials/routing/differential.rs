@@ -2,48 +2,17 @@
 //!
 //! An unrelated stream through the same sidecars stays open throughout.
 
-use std::{fs, net::TcpStream, path::Path, process::Command, time::Duration};
+use std::{fs, path::Path, process::Command, time::Duration};
 
-use harness::{Process, eventually, ports, tools};
+use harness::{Process, eventually, tools};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::real_clients::{grpcurl, start_etcd};
-use crate::{rig::mesh::Mesh, text};
-
-/// Starts nginx, and returns it with its ports for HTTP/1.1 and for HTTP/2.
-fn start_nginx(dir: &Path) -> (Process, [u16; 2]) {
-    let root = dir.join("nginx");
-    fs::create_dir_all(root.join("files/folder")).expect("the directory is writable");
-    let content: Vec<u8> = (0..251).cycle().take(3 << 20).collect();
-    fs::write(root.join("files/large"), content).expect("the directory is writable");
-    fs::write(root.join("files/text"), "line\n".repeat(5000)).expect("the directory is writable");
-    let ports @ [http1, http2] = [ports::free(), ports::free()];
-    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
-        .map(|it| format!("{it}_temp_path tmp;"))
-        .concat();
-    let configuration = format!(
-        r#"daemon off; master_process off; pid pid; events {{}}
-        http {{
-          access_log off; absolute_redirect off; {temporary}
-          server {{
-            listen 127.0.0.1:{http1}; listen 127.0.0.1:{http2} http2;
-            root files; gzip on; gzip_types text/plain; dav_methods PUT; client_max_body_size 4m;
-            location /echo {{ return 200 "$request_method $request_uri [$http_x_note] [$cookie_b]"; }}
-            location /small {{ client_max_body_size 1k; return 200; }}
-            location /empty {{ return 204; }}
-            location /trailer {{ add_trailer x-sum 42; return 200 "part"; }}
-            location /slow {{ limit_rate 1k; alias files/large; }}
-          }}
-        }}"#
-    );
-    fs::write(root.join("nginx.conf"), configuration).expect("the directory is writable");
-    let mut command = Command::new("nginx");
-    command.arg("-p").arg(&root).args(["-e", "stderr", "-c", "nginx.conf"]);
-    let process = Process::start(&mut command, &dir.join("nginx.log"));
-    eventually("nginx to listen", || TcpStream::connect(("127.0.0.1", http2)).ok());
-    (process, ports)
-}
+use crate::{
+    rig::{mesh::Mesh, nginx::start_nginx},
+    text,
+};
 
 /// Returns the status, the end-to-end headers, the trailers and the body of a response.
 fn observe(dir: &Path, port: u16, version: &str, request: &[&str]) -> (Vec<String>, Vec<u8>) {

@@ -22,7 +22,7 @@ use lictor_core::{
     state::{ConfigEntries, State, Topic, WatchSet, catalog::links::ALL_SERVICES},
 };
 use lictor_filter::Filter;
-use lictor_mesh::{gateway, intention, validation};
+use lictor_mesh::{gateway, inspection::Inspection, intention, validation};
 use lictor_runtime::pool;
 use tokio::task;
 
@@ -176,7 +176,22 @@ pub(super) async fn list_unapplied(cx: Context, request: Request) -> Result<Resp
         let name = entry.name().into();
         required_permission(entry.kind(), &name, false).is_none_or(|access| caller.may(&access))
     })?;
-    let report = pool::run(|| review_entries(&stored, &readable, MAX_REVIEW_TIME)).await;
+    let (state, viewer) = (cx.agent.store.snapshot(), cx.viewer()?);
+    let report = pool::run(|| {
+        let mut report = review_entries(&stored, &readable, MAX_REVIEW_TIME);
+        let inspection = Inspection {
+            state: &state,
+            datacenter: cx.agent.forwarder.datacenter(),
+            remote: None,
+            viewer: viewer.as_ref(),
+            is_expired: &|| false,
+        };
+        report.entries.extend(
+            readable.iter().filter_map(|it| validation::ignored_by_gateway(inspection, it)),
+        );
+        report
+    })
+    .await;
     Ok(Response::json(&report)?.with_meta(&meta).filtered(filtered))
 }
 

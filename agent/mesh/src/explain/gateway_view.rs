@@ -162,7 +162,9 @@ impl<'a> GatewayView<'a> {
             Vec::from_iter(requirement.providers.iter().map(|it| it.name.clone()))
         }));
         let exists = |name: &String| self.state.config_entries.find::<JwtProvider>(name).is_some();
-        let redirect = unconditional_redirect(listener).or(route.redirect.as_ref());
+        let redirect = unconditional_redirect(listener)
+            .filter(|_| !lictor_rules::gateway::is_acme_route(route))
+            .or(route.redirect.as_ref());
         let refusal = if !jwt_providers.iter().all(|names| names.iter().any(exists)) {
             Class::JwtRefused.as_str()
         } else if redirect.is_none() && route.splits.iter().all(|split| split.weight == 0) {

@@ -159,7 +159,8 @@ impl<'a> Listeners<'a> {
             _ if *options != port.options => (
                 "ProtocolConflict",
                 first,
-                "give both the same TLS settings, Clients, RedirectToHTTPS and MaxRequestHeadersKB",
+                "give both the same TLS settings, Clients, Headers, RedirectToHTTPS and \
+                 MaxRequestHeadersKB",
             ),
             Some(owner) => ("HostnameConflict", owner.entry, "give them different Hostnames"),
             None => return Ok(()),
@@ -284,6 +285,10 @@ fn compile_options(entry: &ApiGatewayListener) -> Result<v1::GatewayListener, St
         port: entry.port,
         tls: tls.transpose()?,
         max_header_bytes: max_header_bytes(entry.max_request_headers_kb.unwrap_or_default()),
-        ..listener_options(entry.clients.as_ref(), entry.https_redirect.as_ref())
+        ..listener_options(
+            entry.clients.as_ref(),
+            entry.https_redirect.as_ref(),
+            entry.headers.as_ref(),
+        )
     })
 }

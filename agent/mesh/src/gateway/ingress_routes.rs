@@ -50,7 +50,11 @@ pub(super) fn compile(
             port,
             tcp_backend,
             tls: compile_tls(&entry.tls, listener),
-            ..convert::listener_options(listener.clients.as_ref(), listener.https_redirect.as_ref())
+            ..convert::listener_options(
+                listener.clients.as_ref(),
+                listener.https_redirect.as_ref(),
+                listener.headers.as_ref(),
+            )
         });
     }
     compiler.builder.routes

@@ -19,6 +19,7 @@ use lictor_api::{
         config_entry::MESH,
         gateway::is_sni_gateway,
         gateway_api::PodGateway,
+        health::is_maintenance_check,
     },
 };
 use lictor_core::state::{CertificateAuthority, ConfigEntries, State, Topic, WatchSet};
@@ -69,7 +70,7 @@ pub(super) enum Backends {
     Mesh,
 }
 
-/// The caller watches the roots, the gateway's `service-defaults` and `proxy-defaults`.
+/// The caller watches the roots, the gateway's instances, its `service-defaults` and `proxy-defaults`.
 pub(super) fn compile(
     state: &State,
     topics: &mut WatchSet,
@@ -101,6 +102,9 @@ pub(super) fn compile(
         }
         _ => Backends::Routed(add_routes(state, topics, registered, config, options, &mut gateway)),
     };
+    let instance = options.node.and_then(|node| state.catalog.instance(node, &registered.id));
+    gateway.settings.is_in_maintenance =
+        instance.is_some_and(|it| it.checks().any(|check| is_maintenance_check(&check.check_id)));
     let policies = gateway.linked_services.iter().flat_map(|linked| &linked.settings);
     let config = ProxyConfig {
         service: service.to_owned(),

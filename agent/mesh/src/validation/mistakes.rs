@@ -13,7 +13,7 @@ use super::{
     empty_subsets::empty_subsets,
     gateway_targets::{
         GATEWAY_KINDS, earlier_settings_of_gateway, inbound_settings_of_gateway,
-        intentions_of_gateway,
+        intentions_of_gateway, redirected_route,
     },
     links::{links_with_sidecars, shared_addresses},
     misspelled_names::{misspelled_links, misspelled_names},
@@ -28,7 +28,11 @@ use crate::inspection::Inspection;
 pub fn write_warning(inspection: Inspection<'_>, entry: &ConfigEntry) -> Option<String> {
     let mut mistakes = likely_mistakes(entry);
     mistakes.extend(match entry {
-        ConfigEntry::HttpRoute(route) => unknown_parents(inspection, &route.parents),
+        ConfigEntry::HttpRoute(route) => {
+            let mut warnings = unknown_parents(inspection, &route.parents);
+            warnings.extend(redirected_route(inspection, route));
+            warnings
+        }
         ConfigEntry::ServiceDefaults(defaults) if defaults.destination.is_some() => {
             let state = state_with_entry(inspection.state, entry);
             shared_addresses(Inspection { state: &state, ..inspection }, entry)

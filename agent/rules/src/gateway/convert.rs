@@ -9,8 +9,8 @@ use lictor_api::{
     mesh::v1::{self, text_match::Comparison},
     types::config_entry::{
         CorsPolicy, HttpFilters, HttpHeaderFilter, HttpMatch, HttpRouteRule, HttpService,
-        HttpValueMatch, HttpsRedirect, IngressService, ListenerClients, RedirectFilter,
-        RetryFilter, RouteDestination, SEGMENT_PREFIX,
+        HttpValueMatch, HttpsRedirect, IngressService, ListenerClients, ListenerHeaders,
+        RedirectFilter, RetryFilter, RouteDestination, SEGMENT_PREFIX,
     },
 };
 
@@ -58,9 +58,13 @@ pub fn ingress_route(name: &str, service: &IngressService) -> v1::GatewayRoute {
 pub fn listener_options(
     clients: Option<&ListenerClients>,
     redirect: Option<&HttpsRedirect>,
+    headers: Option<&ListenerHeaders>,
 ) -> v1::GatewayListener {
     let clients = clients.cloned().unwrap_or_default();
+    let headers = headers.cloned().unwrap_or_default();
     v1::GatewayListener {
+        adds_forwarded_headers: headers.forwarded,
+        hsts: headers.hsts,
         proxy_protocol: clients.proxy_protocol,
         trusted_hops: clients.trusted_hops,
         trusted_proxies: clients.trusted_proxies,

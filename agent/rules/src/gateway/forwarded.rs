@@ -14,6 +14,9 @@ use crate::error::InvalidRule;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 const MAX_TRUSTED_HOPS: u32 = 16;
 const MAX_TRUSTED_NETWORKS: usize = 1_000;
 
@@ -122,6 +125,19 @@ impl Client {
         let scheme = if client.is_https { "https" } else { "http" };
         headers.insert(FORWARDED_PROTO, HeaderValue::from_static(scheme));
         Ok(client)
+    }
+
+    /// Adds the optional headers to a resolved request. A trusted proxy's host and port are kept.
+    pub fn add_forwarded_headers(self, headers: &mut HeaderMap) {
+        if let Ok(address) = HeaderValue::try_from(self.address.ip().to_string()) {
+            headers.insert(REAL_IP, address);
+        }
+        let Some(host) = headers.get(header::HOST).cloned() else { return };
+        let host = headers.entry(FORWARDED_HOST).or_insert(host).to_str().unwrap_or_default();
+        // Behind NAT, the listener has another port than the client's URL.
+        let port = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+        let port = port.unwrap_or(if self.is_https { 443 } else { 80 });
+        headers.entry(FORWARDED_PORT).or_insert(port.into());
     }
 }
 

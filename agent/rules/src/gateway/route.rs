@@ -20,6 +20,8 @@ use crate::{
 /// gateway can have thousands of routes.
 #[derive(Debug, Clone, Default)]
 pub struct Route {
+    /// See [`is_acme_route`].
+    pub is_acme: bool,
     pub jwt: Vec<v1::JwtRequirement>,
     pub cors: Option<Box<Cors>>,
     pub redirect: Option<Box<Redirect>>,
@@ -64,6 +66,14 @@ pub fn check_usable_route(route: &v1::GatewayRoute) -> Result<(), InvalidRule> {
     Route::compile(route).map(drop)
 }
 
+/// Returns whether a route serves only ACME challenges. They are exempt from a listener's redirect
+/// to HTTPS, which may have no certificate yet.
+pub fn is_acme_route(route: &v1::GatewayRoute) -> bool {
+    use v1::text_match::Comparison::{Exact, Prefix};
+    let path = route.r#match.as_ref().and_then(|it| it.path.as_ref()?.comparison.as_ref());
+    matches!(path, Some(Exact(it) | Prefix(it)) if it.starts_with("/.well-known/acme-challenge"))
+}
+
 impl Route {
     /// Compiles the actions of a route.
     ///
@@ -77,6 +87,7 @@ impl Route {
         }
         let redirect = route.redirect.as_ref().map(|it| Redirect::compile(it, Some(route)));
         Ok(Self {
+            is_acme: is_acme_route(route),
             jwt: route.jwt.clone(),
             cors: route.cors.as_ref().map(Cors::compile).transpose()?.map(Box::new),
             redirect: redirect.transpose()?.map(Box::new),

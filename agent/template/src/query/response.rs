@@ -143,7 +143,7 @@ impl Query {
 pub(crate) fn worst_status<'c>(checks: impl Iterator<Item = (&'c str, &'c str)>) -> &'static str {
     let order = ["passing", "warning", "critical", "maintenance"];
     let worst = checks.map(|(id, status)| {
-        if id == "_node_maintenance" || id.starts_with("_service_maintenance:") {
+        if lictor_api::types::health::is_maintenance_check(id) {
             return 3;
         }
         order.iter().position(|known| *known == status).unwrap_or(0)

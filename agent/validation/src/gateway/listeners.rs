@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use lictor_api::types::config_entry::{
     ApiGateway, ApiGatewayListener, GatewayTls, HeaderModifiers, HttpsRedirect, IngressGateway,
-    IngressListener, IngressService, ListenerClients,
+    IngressListener, IngressService, ListenerClients, ListenerHeaders,
 };
 use lictor_rules::gateway::{
     ForwardingTrust, Redirect, check_route,
@@ -19,19 +19,21 @@ use crate::{
 };
 
 const TCP: &str = "tcp";
+const MAX_HSTS_BYTES: usize = 100;
 const NEEDS_HTTP: &str = "needs HTTP: set the listener's Protocol to http, or remove the field";
 
 /// The settings that the listeners of both kinds of gateway share.
 struct SharedOptions<'a> {
     clients: Option<&'a ListenerClients>,
     https_redirect: Option<&'a HttpsRedirect>,
+    headers: Option<&'a ListenerHeaders>,
     is_tcp: bool,
     has_tls: bool,
 }
 
 impl SharedOptions<'_> {
     fn check(&self) -> Checked {
-        let options = listener_options(self.clients, self.https_redirect);
+        let options = listener_options(self.clients, self.https_redirect, self.headers);
         ForwardingTrust::compile(&options).map_err(|error| error.to_string())?;
         if self.is_tcp && options.trusted_hops > 0 {
             return Err("Clients.TrustedHops needs HTTP: set the listener's Protocol to http, or \
@@ -45,6 +47,12 @@ impl SharedOptions<'_> {
                         it"
             .to_owned());
         }
+        if self.is_tcp && (options.adds_forwarded_headers || !options.hsts.is_empty()) {
+            return Err(format!("Headers {NEEDS_HTTP}"));
+        }
+        if !options.hsts.is_empty() {
+            check_hsts(&options.hsts, self.has_tls || options.trusted_hops > 0)?;
+        }
         let Some(redirect) = &options.https_redirect else { return Ok(()) };
         if self.is_tcp {
             return Err(format!("RedirectToHTTPS {NEEDS_HTTP}"));
@@ -57,6 +65,31 @@ impl SharedOptions<'_> {
         let compiled = Redirect::compile(redirect, None);
         compiled.map(drop).map_err(|error| format!("RedirectToHTTPS: {error}"))
     }
+}
+
+/// Browsers ignore the whole header if a directive is repeated.
+fn check_hsts(value: &str, serves_https: bool) -> Checked {
+    if !serves_https {
+        return Err("Headers.HSTS applies only to HTTPS: move it to a listener with TLS, or set \
+                    Clients.TrustedHops if a load balancer terminates TLS"
+            .to_owned());
+    }
+    let (lower, mut names) = (value.to_ascii_lowercase(), BTreeSet::new());
+    let mut directives = lower.split_terminator(';').map(|it| it.trim_matches(' '));
+    let is_valid = directives.all(|directive| match directive.split_once('=') {
+        Some((name @ "max-age", seconds)) => {
+            !seconds.starts_with('+') && seconds.parse::<u32>().is_ok() && names.insert(name)
+        }
+        _ => matches!(directive, "includesubdomains" | "preload") && names.insert(directive),
+    });
+    if is_valid && names.contains("max-age") && value.len() <= MAX_HSTS_BYTES {
+        return Ok(());
+    }
+    Err(format!(
+        "Headers.HSTS is {}: use \"max-age=SECONDS\", optionally followed by \
+         \"; includeSubDomains\" and \"; preload\"",
+        quote(value)
+    ))
 }
 
 pub(crate) fn check_api_gateway(gateway: &ApiGateway) -> Checked {
@@ -90,7 +123,8 @@ fn check_api_listener(listener: &ApiGatewayListener) -> Checked {
         check_jwt(jwt).map_err(|problem| format!("{field}.{problem}"))?;
     }
     let (clients, https_redirect) = (listener.clients.as_ref(), listener.https_redirect.as_ref());
-    SharedOptions { clients, https_redirect, is_tcp, has_tls }.check()
+    SharedOptions { clients, https_redirect, headers: listener.headers.as_ref(), is_tcp, has_tls }
+        .check()
 }
 
 pub(crate) fn check_ingress_gateway(gateway: &IngressGateway) -> Checked {
@@ -113,7 +147,8 @@ fn check_ingress_listener(listener: &IngressListener, of_gateway: &GatewayTls) -
     }
     let (is_tcp, has_tls) = (listener.protocol == TCP, ingress_has_tls(listener, of_gateway));
     let (clients, https_redirect) = (listener.clients.as_ref(), listener.https_redirect.as_ref());
-    SharedOptions { clients, https_redirect, is_tcp, has_tls }.check()?;
+    SharedOptions { clients, https_redirect, headers: listener.headers.as_ref(), is_tcp, has_tls }
+        .check()?;
     let mut hosts = BTreeSet::new();
     check_each("Services", &listener.services, |service| {
         check_each(".Hosts", &service.hosts, |host| {

@@ -50,7 +50,14 @@ enum Limit {
 
 impl StalledConnections {
     pub(super) const fn new() -> Self {
-        Self { entries: BTreeMap::new(), group_bytes: BTreeMap::new(), next_id: 0, bytes: 0, is_tight: false, evicted: Vec::new() }
+        Self {
+            entries: BTreeMap::new(),
+            group_bytes: BTreeMap::new(),
+            next_id: 0,
+            bytes: 0,
+            is_tight: false,
+            evicted: Vec::new(),
+        }
     }
 
     pub(super) fn contains(&self, id: u64) -> bool {

@@ -1,7 +1,7 @@
 //! Carries an unescaped path past h2 if the client adds it to its HPACK table, as Go does.
 //!
 //! Escapes would change the size of the table's entry. h2 therefore gets a random path of the same
-//! length. No client can guess it, so the users behind one proxy cannot change each other's requests.
+//! length. No real path equals it, so the users behind one proxy cannot change each other's requests.
 
 use std::{
     collections::VecDeque,
@@ -19,9 +19,10 @@ const TABLE_BYTES: usize = 4 << 10;
 const ENTRY_BYTES: usize = 32 + ":path".len();
 /// Also covers the requests that h2 has not delivered yet.
 const MAX_TOTAL_BYTES: usize = 64 << 10;
-/// A shorter alias could equal a real path.
-const MIN_PATH_BYTES: usize = 6;
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// A shorter alias could equal a real path, so it has only bytes that clients escape.
+const MIN_LETTER_PATH_BYTES: usize = 6;
+const RARE_BYTES: &[u8] = b"{}|^\\";
+const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// The aliases of one connection, oldest first.
 #[derive(Debug, Default)]
@@ -44,15 +45,14 @@ impl PathAliases {
     pub fn add(&self, path: &[u8]) -> Option<Vec<u8>> {
         PathAndQuery::try_from(escape_target(path)?).ok()?;
         let mut entries = self.lock();
-        if path.len() < MIN_PATH_BYTES
-            || entries.iter().map(Entry::bytes).sum::<usize>() > MAX_TOTAL_BYTES
-        {
+        if entries.iter().map(Entry::bytes).sum::<usize>() > MAX_TOTAL_BYTES {
             return None;
         }
         // Each `RandomState` has another secret key.
         let hash = RandomState::new().hash_one(());
+        let alphabet = if path.len() < MIN_LETTER_PATH_BYTES { RARE_BYTES } else { ALPHABET };
         let letters =
-            (0..).step_by(6).map(|at| ALPHABET[hash.rotate_right(at) as usize % ALPHABET.len()]);
+            (0..).step_by(6).map(|at| alphabet[hash.rotate_right(at) as usize % alphabet.len()]);
         let alias = Vec::from_iter([b'/'].into_iter().chain(letters).take(path.len()));
         if entries.iter().any(|it| *it.alias == alias) {
             return None;

@@ -1,7 +1,8 @@
 //! TLS origination from a terminating gateway to a linked service.
 //!
-//! INVARIANT: while a file is unreadable or invalid, no new call is forwarded. Sessions
-//! are never resumed, because resumption would skip verification against a changed CA file.
+//! INVARIANT: while a file is unreadable or invalid, no new call is forwarded, except during
+//! [`PAIR_GRACE_PERIOD`]. Sessions are never resumed, because resumption would skip verification
+//! against a changed CA file.
 
 use std::{
     io,
@@ -22,7 +23,7 @@ use rustls::{
 use rustls_pki_types::ServerName;
 use tokio::{
     net::TcpStream,
-    sync::Mutex,
+    sync::{Mutex, watch},
     task::{JoinHandle, spawn_blocking},
     time::timeout,
 };
@@ -32,8 +33,10 @@ use crate::pem_file;
 
 /// How long the content of the files is used before they are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// The same after an error. It is short, because tools replace a certificate and its key in turn.
+/// The same after an error.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Tools replace a certificate and its key in turn, so the previous pair stays in use this long.
+const PAIR_GRACE_PERIOD: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const PROTOCOL_FIX: &str = "set Protocol in the service-defaults to one that the server supports";
 
@@ -65,8 +68,10 @@ pub(super) enum HttpVersion {
 #[derive(Debug)]
 pub(super) struct TlsClient {
     settings: v1::OriginTls,
-    /// The SHA-256 of the files.
-    fingerprint: Vec<u8>,
+    /// The SHA-256 of the CA file, and of the client's pair.
+    fingerprints: [Vec<u8>; 2],
+    /// The time since which the files of the pair differ.
+    replaced_since: watch::Sender<Option<Instant>>,
     validity: [Vec<Validity>; 2],
     tcp: Arc<ClientConfig>,
     http1: Arc<ClientConfig>,
@@ -131,12 +136,21 @@ fn load(settings: v1::OriginTls, previous: Option<Arc<Option<TlsClient>>>) -> Lo
         }
         None => (String::new(), String::new()),
     };
-    let content = [ca.as_str(), certificate.as_str(), key.as_str()].join("\0");
-    let fingerprint = digest(&SHA256, content.as_bytes()).as_ref().to_vec();
+    let fingerprints = [&ca, &format!("{certificate}\0{key}")]
+        .map(|it| digest(&SHA256, it.as_bytes()).as_ref().to_vec());
     if let Some(previous) = previous
-        && matches!(&*previous, Some(client) if client.fingerprint == fingerprint)
+        && let Some(client) =
+            Option::as_ref(&previous).filter(|it| it.fingerprints[0] == fingerprints[0])
     {
-        return Ok(previous);
+        let since = client.replaced_since.borrow().unwrap_or_else(Instant::now);
+        let is_same = client.fingerprints == fingerprints;
+        client.replaced_since.send_replace((!is_same).then_some(since));
+        if is_same
+            || since.elapsed() < PAIR_GRACE_PERIOD
+                && pem_file::parse_key_pair(&certificate, &key).is_err()
+        {
+            return Ok(previous);
+        }
     }
     let tcp = build_config(&settings, &ca, &certificate, &key)?;
     let [http1, http2] = ["http/1.1", "h2"].map(|protocol| {
@@ -149,7 +163,8 @@ fn load(settings: v1::OriginTls, previous: Option<Arc<Option<TlsClient>>>) -> Lo
     let validity = [Vec::from_iter(last_ca), read_validity(&certificate).collect()];
     Ok(Arc::new(Some(TlsClient {
         settings,
-        fingerprint,
+        fingerprints,
+        replaced_since: watch::Sender::default(),
         validity,
         tcp: Arc::new(tcp),
         http1,

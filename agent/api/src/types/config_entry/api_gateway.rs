@@ -5,7 +5,9 @@ use std::time::Duration;
 use super::{
     API_GATEWAY, ConfigEntry, INLINE_CERTIFICATE,
     common::{StringMap, TLS_VERSION},
-    gateway_options::{CorsPolicy, EntryStatus, HttpsRedirect, ListenerClients, RedirectFilter},
+    gateway_options::{
+        CorsPolicy, EntryStatus, HttpsRedirect, ListenerClients, ListenerHeaders, RedirectFilter,
+    },
     kinds::Type::{Integer, Lower, Range, Status, Text, Upper},
     permissions::JwtRequirement,
     schema::Schema,
@@ -67,6 +69,7 @@ records! {
         "MaxRequestHeadersKB" => max_request_headers_kb: Option<u32>,
         "Clients" => clients: Option<ListenerClients>,
         "RedirectToHTTPS" => https_redirect: Option<HttpsRedirect>,
+        "Headers" => headers: Option<ListenerHeaders>,
     }
 
     /// Requirements for the requests of an API gateway listener.

@@ -16,6 +16,14 @@ records! {
         "MaxConnections" => max_connections: u32,
     }
 
+    /// Headers that a listener adds for all of its routes.
+    pub struct ListenerHeaders {
+        /// Adds `x-forwarded-host`, `x-forwarded-port` and `x-real-ip` to requests.
+        "Forwarded" => forwarded: bool,
+        /// The `strict-transport-security` header of responses over HTTPS.
+        "HSTS" => hsts: String,
+    }
+
     /// Redirects the requests that clients send without TLS.
     pub struct HttpsRedirect {
         /// The port that clients use for HTTPS. 0 means 443.

@@ -2,7 +2,7 @@
 
 use super::{
     common::{HeaderModifiers, PassiveHealthCheck, StringMap, TLS_VERSION},
-    gateway_options::{CorsPolicy, HttpsRedirect, ListenerClients},
+    gateway_options::{CorsPolicy, HttpsRedirect, ListenerClients, ListenerHeaders},
     kinds::Type::Lower,
     schema::Schema,
 };
@@ -45,6 +45,7 @@ records! {
         "Services" always => services: Vec<IngressService>,
         "Clients" => clients: Option<ListenerClients>,
         "RedirectToHTTPS" => https_redirect: Option<HttpsRedirect>,
+        "Headers" => headers: Option<ListenerHeaders>,
     }
 
     /// A service behind an ingress listener.

@@ -296,6 +296,11 @@ fn only_gateway_options_require_their_feature_level() {
         let level = write_entry_command(entry.clone()).feature_level();
         assert_eq!(level, GATEWAY_OPTIONS_LEVEL, "{entry}");
     }
+    let any_host = json!({"Filters": {"CORS": {"AllowOrigins": ["https://*"]}}});
+    for entry in [api("Headers"), ingress("Headers"), http_route(&any_host)] {
+        let level = write_entry_command(entry.clone()).feature_level();
+        assert_eq!(level, crate::feature_level::EDGE_OPTIONS_LEVEL, "{entry}");
+    }
     let rewrite = json!({"Matches": [{}], "Filters": {"URLRewrite": {"Path": "/"}}});
     for entry in [api("TLS"), ingress("TLS"), http_route(&rewrite)] {
         let level = write_entry_command(entry.clone()).feature_level();

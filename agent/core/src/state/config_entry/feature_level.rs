@@ -6,7 +6,7 @@ use lictor_api::{
     namespace::Pattern,
     types::{
         config_entry::{
-            ConfigEntry, EnvoyExtension, HttpFilters, HttpRouteRule, SEGMENT_PREFIX,
+            ConfigEntry, CorsPolicy, EnvoyExtension, HttpFilters, HttpRouteRule, SEGMENT_PREFIX,
             ext_authz::EXT_AUTHZ,
         },
         intention::SourceIntention,
@@ -15,9 +15,9 @@ use lictor_api::{
 
 use super::{ConfigEntries, canonical::clear_written_form, config_entry_key};
 use crate::feature_level::{
-    ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, GATEWAY_OPTIONS_LEVEL, INTENTION_JWT_LEVEL,
-    LOCALITY_PRIORITY_LEVEL, QUALIFIED_NAMES_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL,
-    WRITTEN_FORM_LEVEL,
+    ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, EDGE_OPTIONS_LEVEL, GATEWAY_OPTIONS_LEVEL,
+    INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL, QUALIFIED_NAMES_LEVEL, RATE_LIMITS_LEVEL,
+    REQUIRED_EXT_AUTHZ_LEVEL, WRITTEN_FORM_LEVEL,
 };
 
 /// Returns the lowest feature level at which servers store and apply every field of the entry.
@@ -40,8 +40,24 @@ pub(crate) fn entry_feature_level(entry: &ConfigEntry) -> u32 {
         ConfigEntry::ProxyDefaults(entry) if requires_ext_authz(&entry.envoy_extensions) => {
             REQUIRED_EXT_AUTHZ_LEVEL
         }
+        _ if has_edge_options(entry) => EDGE_OPTIONS_LEVEL,
         _ if has_gateway_options(entry) => GATEWAY_OPTIONS_LEVEL,
         _ => CONFIG_ENTRIES_LEVEL,
+    }
+}
+
+fn has_edge_options(entry: &ConfigEntry) -> bool {
+    let has_any_host = |cors: &CorsPolicy| cors.allow_origins.iter().any(|it| it.ends_with("://*"));
+    match entry {
+        ConfigEntry::ApiGateway(gateway) => gateway.listeners.iter().any(|it| it.headers.is_some()),
+        ConfigEntry::IngressGateway(gateway) => gateway.listeners.iter().any(|listener| {
+            listener.headers.is_some()
+                || listener.services.iter().flat_map(|it| &it.cors).any(has_any_host)
+        }),
+        ConfigEntry::HttpRoute(route) => {
+            route.rules.iter().flat_map(|it| &it.filters.cors).any(has_any_host)
+        }
+        _ => false,
     }
 }
 

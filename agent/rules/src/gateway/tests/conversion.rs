@@ -138,7 +138,7 @@ fn ingress_route_sends_every_request_to_the_named_service() {
 
 #[test]
 fn https_redirect_keeps_the_method_by_default() {
-    assert_eq!(convert::listener_options(None, None), v1::GatewayListener::default());
+    assert_eq!(convert::listener_options(None, None, None), v1::GatewayListener::default());
     let clients = ListenerClients {
         proxy_protocol: true,
         trusted_hops: 2,
@@ -156,7 +156,7 @@ fn https_redirect_keeps_the_method_by_default() {
             https_redirect: Some(v1::Redirect { scheme, port: 8443, status, ..Default::default() }),
             ..Default::default()
         };
-        assert_eq!(convert::listener_options(Some(&clients), Some(&redirect)), expected);
+        assert_eq!(convert::listener_options(Some(&clients), Some(&redirect), None), expected);
     }
 }
 

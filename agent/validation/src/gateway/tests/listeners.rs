@@ -199,3 +199,18 @@ fn envoy_settings_are_reported() {
     assert_warned(&entry("ingress-gateway", json!({"Defaults": check})), "Interval has no effect");
     assert_warned(&ingress_service("http", check), "Interval has no effect");
 }
+
+#[test]
+fn listener_headers_must_take_effect() {
+    let hsts = |value: &str| ingress(json!({"Headers": {"HSTS": value}, "TLS": {"Enabled": true}}));
+    for valid in ["max-age=0", "Max-Age=31536000; includeSubDomains;preload;"] {
+        assert_accepted(&hsts(valid));
+    }
+    for invalid in ["true", "preload", "max-age=1y", "max-age=1; max-age=2", "max-age=1\r\n"] {
+        assert_rejected(&hsts(invalid), "Listeners[0].Headers.HSTS", "max-age=SECONDS");
+    }
+    let plain = api(json!({"Headers": {"HSTS": "max-age=1"}}));
+    assert_rejected(&plain, "Listeners[0].Headers.HSTS", "only to HTTPS");
+    let tcp = api(json!({"Protocol": "tcp", "Headers": {"Forwarded": true}}));
+    assert_rejected(&tcp, "Listeners[0].Headers", "needs HTTP");
+}
