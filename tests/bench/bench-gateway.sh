@@ -20,7 +20,9 @@
 #   hosts        lictor only: ROUTES (5,000) http-route entries with one host each, to 50 services;
 #                RSS, and the time until each of CHANGES (50) route changes takes effect
 #   paths        like hosts, but each entry has one path of the same host
-# hosts and paths ignore ROUNDS and SECONDS_EACH.
+#   downloads    DOWNLOADS (2,000) clients read 2 MiB each at 32 kB/s; ARRIVALS (100) start per second
+#   upload       one HTTP/2 upload through a relay that delays it
+# hosts, paths and downloads ignore ROUNDS and SECONDS_EACH.
 #
 # GATEWAYS="lictor nginx" selects the gateways. PROFILE_DIR=/absolute/path records them with perf
 # in the first three modes, and keeps the last round of each series.
@@ -47,7 +49,7 @@ gateway_start_mesh() { # GATEWAY-CONFIG-OPTION...
     --backend-port "$GATEWAY_BACKEND_PORT" --body-bytes "$HTTP_BODY_BYTES" --lictor-port "${GATEWAY_PORT[lictor]}" \
     --envoy-port "${GATEWAY_PORT[Envoy]}" --nginx-port "${GATEWAY_PORT[nginx]}" "$@"
   spawn nginx -p "$work" -e stderr -c backend.conf
-  wait_for listening "$GATEWAY_BACKEND_PORT"
+  [[ $* == --sidecar ]] || wait_for listening "$GATEWAY_BACKEND_PORT"
 }
 
 gateway_get() { # GATEWAY HOST PATH
@@ -62,7 +64,7 @@ gateway_start() { # GATEWAY HOST PATH; waits until a request succeeds
     Envoy) command=("$ENVOY" --concurrency 1 -c gateway-envoy.json -l error --disable-hot-restart) ;;
     nginx) command=(nginx -p "$work" -e stderr -c gateway-nginx.conf) ;;
   esac
-  spawn taskset -c "${all_cores##*,}" "${command[@]}"
+  spawn "${launcher[@]}" taskset -c "${all_cores##*,}" "${command[@]}"
   pids[$1]=${started[-1]}
   wait_for gateway_get "$@"
 }
@@ -176,7 +178,7 @@ gateway_check_settings() { # MODE...
   local name
   for name in "$@"; do
     declare -F "gateway_mode_$name" > /dev/null ||
-      { echo "Unknown mode '$name'. Use http1, http2, connections, latency, hosts or paths." >&2; exit 2; }
+      { echo "Unknown mode '$name'. Use http1, http2, connections, latency, downloads, upload, hosts or paths." >&2; exit 2; }
   done
   for name in "${pairs[@]}"; do
     [ -n "${GATEWAY_PORT[$name]:-}" ] ||
@@ -188,7 +190,8 @@ gateway_check_settings() { # MODE...
 
 bench_gateway() {
   # The helpers in bench-http.sh call the compared proxies pairs.
-  local pairs modes mode all_cores client_cores default_modes="http1 http2 connections latency"
+  local pairs modes mode all_cores client_cores launcher=()
+  local default_modes="http1 http2 connections latency downloads upload"
   local -A pids=() last_rate=()
   read -ra pairs <<< "${GATEWAYS:-lictor Envoy nginx}"
   [[ ${pairs[*]} != *lictor* ]] || default_modes+=" hosts paths"

@@ -22,6 +22,8 @@ from http_config import (
 GATEWAY = "gateway"
 CERTIFICATE_FILE = "public.pem"
 KEY_FILE = "public.key"
+LARGE_BODIES = "client_max_body_size 0; client_body_temp_path spool; proxy_temp_path spool;"
+MANY_CONNECTIONS = 10_000
 HOSTS = [f"host-{number}.bench.test" for number in range(10)]
 PREFIXES = [f"/route/{number}/" for number in range(10)]
 
@@ -52,8 +54,6 @@ def write_leaf(agent: Agent, service: str) -> None:
 
 def configure_backends(agent: Agent, first_port: int, count: int, body_bytes: int) -> None:
     """Registers Connect-native services, and configures one nginx to serve all of them."""
-    roots = agent.request("GET", "/v1/agent/connect/ca/roots")["Roots"]
-    Path("roots.pem").write_text("".join(root["RootCert"] for root in roots))
     body = "ssl_client_certificate roots.pem; ssl_verify_client on;"
     for number in range(count):
         name, port = service_name(number), first_port + number
@@ -70,6 +70,20 @@ def configure_backends(agent: Agent, first_port: int, count: int, body_bytes: in
             location ~ /headers$ {{ return 200 "$http_x_forwarded_for $http_x_forwarded_proto $http_x_request_id"; }}
           }}"""
     write_nginx_config("backend", body)
+
+
+def configure_file_backend(agent: Agent, port: int) -> None:
+    """Registers a sidecar on the backend's port. nginx serves and stores files on the next port."""
+    proxy = {"DestinationServiceName": service_name(0), "LocalServicePort": port + 1}
+    sidecar = {"Kind": "connect-proxy", "Name": "sidecar", "Address": LOOPBACK, "Port": port, "Proxy": proxy}
+    agent.request("PUT", "/v1/agent/service/register", sidecar)
+    body = f"""{LARGE_BODIES}
+          server {{
+            listen {LOOPBACK}:{port + 1} sndbuf=32k backlog=4096;
+            location {PREFIXES[-1]} {{ alias ./; dav_methods PUT; }}
+            location ~ /body$ {{ return 200; }}
+          }}"""
+    write_nginx_config("backend", body, MANY_CONNECTIONS)
 
 
 def configure_lictor(agent: Agent, port: int) -> None:
@@ -116,7 +130,7 @@ def configure_envoy(agent: Agent, port: int, backend_port: int) -> None:
     config.write("gateway-envoy.json")
 
 
-def configure_nginx(agent: Agent, port: int, backend_port: int) -> None:
+def configure_nginx(agent: Agent, port: int, backend_port: int, connections: int) -> None:
     write_leaf(agent, GATEWAY)
     # nginx cannot match a SPIFFE ID, so it does not verify the backend. That saves no work per request.
     body = f"""
@@ -140,7 +154,7 @@ def configure_nginx(agent: Agent, port: int, backend_port: int) -> None:
     for host in HOSTS:
         locations = (f"location {prefix} {{ proxy_pass https://{service}; }}" for prefix, service in routes_of(host))
         body += f"\nserver {{ listen {LOOPBACK}:{port} ssl http2; server_name {host}; {' '.join(locations)} }}"
-    write_nginx_config("gateway-nginx", body)
+    write_nginx_config("gateway-nginx", LARGE_BODIES + body, connections)
 
 
 def main() -> None:
@@ -150,17 +164,23 @@ def main() -> None:
     parser.add_argument("--body-bytes", type=int, required=True)
     parser.add_argument("--services", type=int, default=1, help="number of backends, on consecutive ports")
     parser.add_argument("--no-routes", action="store_true", help="configure only lictor, without routes")
+    parser.add_argument("--sidecar", action="store_true", help="serve files through a sidecar")
     options = parser.parse_args()
 
     agent = Agent(options.agent_port)
-    configure_backends(agent, options.backend_port, options.services, options.body_bytes)
+    roots = agent.request("GET", "/v1/agent/connect/ca/roots")["Roots"]
+    Path("roots.pem").write_text("".join(root["RootCert"] for root in roots))
+    if options.sidecar:
+        configure_file_backend(agent, options.backend_port)
+    else:
+        configure_backends(agent, options.backend_port, options.services, options.body_bytes)
     configure_lictor(agent, options.lictor_port)
     if options.no_routes:
         return
     for number, host in enumerate(HOSTS):
         agent.request("PUT", "/v1/config", http_route(f"route-{number}", host, routes_of(host)))
     configure_envoy(agent, options.envoy_port, options.backend_port)
-    configure_nginx(agent, options.nginx_port, options.backend_port)
+    configure_nginx(agent, options.nginx_port, options.backend_port, MANY_CONNECTIONS if options.sidecar else 2000)
 
 
 if __name__ == "__main__":

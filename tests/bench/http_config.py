@@ -213,12 +213,12 @@ def configure_envoy(agent: Agent, mesh: Mesh, base_port: int) -> None:
     web.write("envoy-web.json")
 
 
-def write_nginx_config(name: str, body: str) -> None:
+def write_nginx_config(name: str, body: str, connections: int = 2000) -> None:
     Path(f"{name}.conf").write_text(f"""
         daemon off;
         master_process off;
         pid {name}.pid;
-        events {{ worker_connections 2000; }}
+        events {{ worker_connections {connections}; }}
         http {{
           access_log off;
           keepalive_requests 2000000000;
