@@ -35,7 +35,7 @@ use std::{
 };
 
 use lictor_api::{SpiffeId, mesh::v1, pod::PodId};
-use lictor_copy::{Group, TlsStream};
+use lictor_copy::{Group, TlsStream, Work};
 use lictor_l7::limits::RequestLimiter;
 use lictor_runtime::accept::{ConnectionLimiter, Slot, WhenFull};
 use socket2::SockRef;
@@ -309,7 +309,7 @@ impl Inbound {
         let mut policy = self.state.policy.subscribe();
         let admitted = authorize_client(policy.borrow().as_deref(), source, pod);
         admitted.map_err(|denied| Outcome::because(Class::Denied, denied))?;
-        let _counted = self.admit_connection()?;
+        let _counted = self.admit_connection(Work::Transfer)?;
         if has_external_authorization {
             let caller = client.describe(record);
             Box::pin(async move { self.authorizer.authorize_connection(&caller).await }).await?;
@@ -358,12 +358,12 @@ impl Inbound {
     }
 
     /// Counts a connection to the application, unless a connection or memory limit is reached.
-    fn admit_connection(&self) -> Result<ConnectionGuard<'_>, Outcome> {
+    fn admit_connection(&self, work: Work) -> Result<ConnectionGuard<'_>, Outcome> {
         let Some(counted) = self.open.add(self.max_connections()) else {
             let reason = "the service's max_inbound_connections limit is reached";
             return Err(Outcome::because(Class::TooMany, reason));
         };
-        self.group.admit(lictor_copy::Work::Transfer)?;
+        self.group.admit(work)?;
         Ok(counted)
     }
 

@@ -29,7 +29,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use lictor_copy::Group;
+use lictor_copy::{Group, Work};
 use lictor_l7::server::ClientStream;
 use socket2::SockRef;
 use tokio::{net::TcpStream, sync::watch};
@@ -275,7 +275,8 @@ impl Outbound {
             );
             return Err(Outcome::because(Class::TooMany, reason));
         };
-        self.group.admit(lictor_copy::Work::Transfer)?;
+        // Each HTTP request has an admission of its own.
+        self.group.admit(if self.router().is_some() { Work::Request } else { Work::Transfer })?;
         Ok(counted)
     }
 

@@ -115,8 +115,10 @@ impl ReceiveBuffer {
         self.0 = self.0.take().or_else(|| PacedBuffer::of(socket));
         let Some(paced) = &mut self.0 else { return };
         let needed = paced.pace.record(read_bytes, Instant::now()).min(paced.usual_bytes);
-        // A larger step would make the kernel drop data that the peer was allowed to send.
-        let bytes = needed.max(paced.bytes.saturating_sub(read_bytes));
+        // A larger step would make the kernel drop data that the peer was allowed to send. A
+        // large buffer takes long to drain, and its sender must see progress meanwhile.
+        let step = if paced.bytes > FIRST_BUFFER_BYTES { read_bytes / 2 } else { read_bytes };
+        let bytes = needed.max(paced.bytes.saturating_sub(step));
         if bytes != paced.bytes {
             paced.bytes = bytes;
             resize(socket, bytes);

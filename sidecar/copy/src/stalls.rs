@@ -42,11 +42,11 @@ pub struct Group(u64);
 /// New work that asks for admission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
-    /// A connection or a large body in the mesh. Only a group that holds much memory is refused.
+    /// A TCP stream or a large body in the mesh. Only a group that holds much memory is refused.
     Transfer,
     /// A large body of a gateway's client. Many small groups can use up the memory together.
     PublicTransfer,
-    /// A request that is unlikely to stall. It is refused last.
+    /// An HTTP connection, or a request that is unlikely to stall. It is refused last.
     Request,
 }
 

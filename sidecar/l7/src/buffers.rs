@@ -31,7 +31,9 @@ const SMALL_READ_BYTES: usize = 8 << 10;
 /// One connection gets large reads for each such part of scarce memory.
 const MEMORY_PER_LARGE_READER: usize = 8 << 20;
 /// The buffers toward a slow reader, and hyper's other buffers of the same request.
-const SMALL_BUFFERS_BYTES: usize = 32 << 10;
+const SMALL_BUFFERS_BYTES: usize = 40 << 10;
+/// An upload also holds the data that hyper and TLS have read ahead.
+pub(crate) const READ_AHEAD_BYTES: usize = 24 << 10;
 
 static LARGE_READERS: ConnectionCounter = ConnectionCounter::new();
 
@@ -52,6 +54,11 @@ fn window_bytes() -> usize {
 /// more memory than their data. That matters only if memory is scarce.
 pub(crate) fn stream_window_bytes() -> usize {
     if is_memory_scarce() { window_bytes() / 4 * 3 } else { window_bytes() }
+}
+
+/// Returns the limit for large reads of responses. hyper keeps a buffer of that size in each direction.
+pub(crate) fn response_read_bytes() -> usize {
+    if memory_limit() < AUTOTUNING_MEMORY_BYTES { 128 << 10 } else { usize::MAX }
 }
 
 /// Returns the bytes that wait for a slow reader before their source is paused.
@@ -75,9 +82,9 @@ pub(crate) fn paced_body_bytes(received_bytes: usize) -> usize {
 pub(crate) struct ReadMemory(AtomicUsize);
 
 impl ReadMemory {
-    pub(crate) fn set(&self, buffer: &ReceiveBuffer, limit: &ReadLimit) {
+    pub(crate) fn set(&self, buffer: &ReceiveBuffer, limit: &ReadLimit, other_bytes: usize) {
         let grown = if limit.has_grown { window_bytes() } else { 0 };
-        self.0.store(buffer.paced_bytes().map_or(0, |bytes| bytes + grown), Relaxed);
+        self.0.store(buffer.paced_bytes().map_or(0, |bytes| bytes + grown + other_bytes), Relaxed);
     }
 
     pub(crate) fn stalled_body_bytes(&self) -> usize {

@@ -126,7 +126,7 @@ impl IncomingBody {
             // changing with every frame.
             Self::Http2(body) => match body.receive(cx) {
                 0 => 0,
-                buffered => paced_body_bytes(buffered.next_multiple_of(ROUNDING_BYTES) / 3 * 4)
+                buffered => paced_body_bytes(buffered.next_multiple_of(ROUNDING_BYTES) / 2 * 3)
                     .min(4 * buffered.next_power_of_two()),
             },
             Self::Ended | Self::Failed => 0,

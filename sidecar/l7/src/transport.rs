@@ -31,7 +31,10 @@ use tokio::{
 use lictor_sidecar_base::race::BoxFuture;
 
 use crate::{
-    buffers::{ReadLimit, ReadMemory, SMALL_MESSAGE_BYTES, WriteBacklog, limit_socket_buffers},
+    buffers::{
+        ReadLimit, ReadMemory, SMALL_MESSAGE_BYTES, WriteBacklog, limit_socket_buffers,
+        response_read_bytes,
+    },
     splice::Splice,
 };
 
@@ -308,7 +311,7 @@ impl AsyncRead for Transport {
         let (transport, before) = (self.get_mut(), buffer.filled().len());
         let mut read = |buffer: &mut ReadBuf<'_>| transport.socket.poll_read(cx, buffer);
         let read = match transport.is_http1 {
-            true => transport.read_limit.poll_read(usize::MAX, buffer, read),
+            true => transport.read_limit.poll_read(response_read_bytes(), buffer, read),
             false => read(buffer),
         };
         let read = ready!(transport.fail_if_peer_is_lost(cx, read));
@@ -327,7 +330,7 @@ impl AsyncRead for Transport {
                 }
                 if transport.is_http1 {
                     transport.receive_buffer.record_read(transport.socket.tcp(), count);
-                    progress.read_memory.set(&transport.receive_buffer, &transport.read_limit);
+                    progress.read_memory.set(&transport.receive_buffer, &transport.read_limit, 0);
                 }
                 progress.has_read.store(true, Relaxed);
                 progress.is_unanswered.store(false, Relaxed);

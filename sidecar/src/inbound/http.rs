@@ -46,7 +46,7 @@ impl Inbound {
         record: &mut Record,
     ) -> Result<(), Outcome> {
         let caller = client.describe(record);
-        let counted = self.admit_connection();
+        let counted = self.admit_connection(lictor_copy::Work::Request);
         let source = RequestSource {
             side: Side::Inbound,
             service: record.service.clone(),

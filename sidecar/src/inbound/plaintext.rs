@@ -101,7 +101,7 @@ impl Inbound {
         };
         let mut settings = owner.snapshot.subscribe();
         prepare_accepted(client).map_err(|error| Outcome::because(Class::Reset, error))?;
-        let _counted = self.admit_connection()?;
+        let _counted = self.admit_connection(lictor_copy::Work::Transfer)?;
         let (mut application, _) =
             Box::pin(self.application.connect_at(to, record.src_addr.ip())).await?;
         let becomes_strict = async { drop(settings.wait_for(|it| !is_permissive(it)).await) };

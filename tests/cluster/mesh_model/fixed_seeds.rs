@@ -8,7 +8,7 @@ use super::{
     topology::{Caller, Dc, Flow, Instance, Node, Part, Service},
 };
 
-pub(super) const FIXED_SEEDS: [u64; 2] = [74184, 17426];
+pub(super) const FIXED_SEEDS: [u64; 2] = [99736, 32433];
 pub(super) const OPERATIONS_PER_SEED: usize = 16;
 
 const TCP_APPLICATION: Part = Part::Application(Instance(Service::Db, Dc::Dc1, 1));

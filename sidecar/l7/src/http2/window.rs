@@ -159,8 +159,8 @@ impl StreamWindow {
         }
         let needed = it.pace.record(bytes, now);
         let unneeded = if is_tight { initial.saturating_sub(needed) } else { 0 };
-        // Each read releases a byte, which wakes a connection whose own window is used up.
-        let withheld = unneeded.min(it.withheld_bytes + bytes - 1);
+        // The released part shows progress to the sender, and wakes a connection without a window.
+        let withheld = unneeded.min(it.withheld_bytes + bytes / 8 * 7);
         let before = std::mem::replace(&mut it.withheld_bytes, withheld);
         if withheld != before {
             // Atomic additions wrap, so this also subtracts.

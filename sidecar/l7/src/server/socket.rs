@@ -21,7 +21,9 @@ use tokio::{
 
 use super::stream::{ClientStream, Io};
 use crate::{
-    buffers::{REQUEST_READ_BYTES, ReadLimit, SMALL_MESSAGE_BYTES, limit_socket_buffers},
+    buffers::{
+        READ_AHEAD_BYTES, REQUEST_READ_BYTES, ReadLimit, SMALL_MESSAGE_BYTES, limit_socket_buffers,
+    },
     session::Session,
     splice::Splice,
 };
@@ -155,7 +157,11 @@ impl AsyncRead for ClientSocket<'_> {
         socket.counts.sent.fetch_add(read.len() as u64, Relaxed);
         if socket.is_http1 {
             socket.receive_buffer.record_read(socket.stream.tcp(), read.len());
-            socket.session.read_memory.set(&socket.receive_buffer, &socket.read_limit);
+            socket.session.read_memory.set(
+                &socket.receive_buffer,
+                &socket.read_limit,
+                READ_AHEAD_BYTES,
+            );
             let mut state = socket.session.http1();
             state.scanner.feed(read);
             state.has_grown_buffers |= read.len() > SMALL_MESSAGE_BYTES;
