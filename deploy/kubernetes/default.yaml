@@ -443,6 +443,19 @@ spec:
                           maxItems: 1024
                           type: array
                       type: object
+                    headers:
+                      description: Headers that the listener adds for all of its services.
+                      properties:
+                        forwarded:
+                          description: Adds `x-forwarded-host`, `x-forwarded-port`
+                            and `x-real-ip` to requests.
+                          type: boolean
+                        hsts:
+                          description: The `strict-transport-security` header of responses
+                            over HTTPS, such as `max-age=31536000`.
+                          maxLength: 4096
+                          type: string
+                      type: object
                     port:
                       description: Port in the gateway's pods. The chart value `service.ports`
                         of the gateway must list it.

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use nix::sys::socket::getsockopt;
+use nix::{getsockopt_impl, libc, sockopt_impl, sys::socket::getsockopt};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;
 use tokio::{io::Interest, net::TcpStream};
@@ -22,6 +22,8 @@ pub const MIN_WINDOW_BYTES: usize = 16 << 10;
 pub const SMALL_WRITE_BYTES: usize = 8 << 10;
 /// Holds the window that the TCP handshake offers.
 const FIRST_BUFFER_BYTES: usize = 72 << 10;
+/// A buffer shrinks by this much, and then passes as much, so that its sender sees progress.
+const STAGE_BYTES: usize = 64 << 10;
 const SMALL_UNSENT_BYTES: u32 = 4 << 10;
 const SMALL_SEGMENT_BYTES: u32 = 4 << 10;
 /// A sender waits this long if the window is smaller than its segments.
@@ -31,6 +33,11 @@ const NEARBY_ROUND_TRIP: Duration = Duration::from_millis(5);
 const MEASURING_PERIOD: Duration = Duration::from_secs(1);
 /// A window holds the data of this many round trips, so it grows while it limits the reader.
 const BUFFERED_ROUND_TRIPS: u32 = 4;
+
+sockopt_impl!(
+    /// The first field of `SO_MEMINFO`: the memory of the receive queue.
+    QueuedMemory, GetOnly, libc::SOL_SOCKET, libc::SO_MEMINFO, u32
+);
 
 /// Lets a connection with a large MTU work with a small window. Call this before it connects.
 pub fn limit_segments(socket: &impl AsFd) {
@@ -69,6 +76,9 @@ impl Pace {
 }
 
 /// The receive buffer of a socket.
+///
+/// INVARIANT: between reads, the buffer has room for the window that the peer was offered. Otherwise
+/// the kernel would drop data, and the peer would retransmit it ever later while the reader pauses.
 #[derive(Debug, Default)]
 pub struct ReceiveBuffer(Option<Box<PacedBuffer>>);
 
@@ -77,6 +87,11 @@ struct PacedBuffer {
     pace: Pace,
     bytes: usize,
     usual_bytes: usize,
+    /// The size at the end of the current stage.
+    goal: usize,
+    bytes_until_next_stage: usize,
+    /// During a read that shrinks the buffer, the earlier memory of its queue.
+    queued: Option<u32>,
 }
 
 impl ReceiveBuffer {
@@ -85,6 +100,7 @@ impl ReceiveBuffer {
         let mut paced = is_memory_tight().then(|| PacedBuffer::of(socket)).flatten();
         if let Some(paced) = &mut paced {
             (paced.bytes, paced.usual_bytes) = (FIRST_BUFFER_BYTES, usual_bytes);
+            paced.goal = paced.pace.window.min(paced.bytes);
         }
         resize(socket, paced.as_ref().map_or(usual_bytes, |it| it.bytes));
         Self(paced)
@@ -95,38 +111,60 @@ impl ReceiveBuffer {
         self.0.as_ref().map(|it| it.bytes)
     }
 
+    /// Keeps the next read from offering the freed memory again. Call [`Self::end_read`] after it.
     #[inline]
-    pub fn record_read(&mut self, socket: &TcpStream, bytes: usize) {
+    pub fn begin_read(&mut self, socket: &TcpStream) {
+        if let Some(paced) = self.0.as_mut().filter(|it| it.goal < it.bytes) {
+            paced.queued = getsockopt(socket, QueuedMemory).ok().filter(|it| *it > 0);
+            if paced.queued.is_some() {
+                resize(socket, paced.goal);
+            }
+        }
+    }
+
+    /// `bytes` is 0 if the read has found no data.
+    #[inline]
+    pub fn end_read(&mut self, socket: &TcpStream, bytes: usize) {
         if !is_memory_tight() {
             self.restore(socket);
-        } else if self.0.is_some() || bytes >= SMALL_WRITE_BYTES / 2 {
-            self.follow_reader(socket, bytes);
+        } else if let Some(paced) = &mut self.0 {
+            paced.follow_reader(socket, bytes);
+        } else if bytes >= SMALL_WRITE_BYTES / 2 {
+            self.0 = PacedBuffer::of(socket);
         }
     }
 
     #[inline]
     pub fn restore(&mut self, socket: &TcpStream) {
-        if let Some(paced) = self.0.take().filter(|it| it.bytes != it.usual_bytes) {
+        if let Some(paced) = self.0.take().filter(|it| it.goal != it.usual_bytes) {
             resize(socket, paced.usual_bytes);
-        }
-    }
-
-    fn follow_reader(&mut self, socket: &TcpStream, read_bytes: usize) {
-        self.0 = self.0.take().or_else(|| PacedBuffer::of(socket));
-        let Some(paced) = &mut self.0 else { return };
-        let needed = paced.pace.record(read_bytes, Instant::now()).min(paced.usual_bytes);
-        // A larger step would make the kernel drop data that the peer was allowed to send. A
-        // large buffer takes long to drain, and its sender must see progress meanwhile.
-        let step = if paced.bytes > FIRST_BUFFER_BYTES { read_bytes / 2 } else { read_bytes };
-        let bytes = needed.max(paced.bytes.saturating_sub(step));
-        if bytes != paced.bytes {
-            paced.bytes = bytes;
-            resize(socket, bytes);
         }
     }
 }
 
 impl PacedBuffer {
+    fn follow_reader(&mut self, socket: &TcpStream, read_bytes: usize) {
+        let (before, queued) = (self.bytes, self.queued.take());
+        if let Some(queued) = queued {
+            let freed =
+                getsockopt(socket, QueuedMemory).map_or(0, |now| queued.saturating_sub(now));
+            self.bytes = before.saturating_sub(freed as usize).max(self.goal);
+        }
+        // Rounding keeps the size from changing with every measurement.
+        let needed = self.pace.record(read_bytes, Instant::now()).min(self.usual_bytes);
+        let needed = needed.next_power_of_two().min(self.usual_bytes);
+        self.bytes_until_next_stage = self.bytes_until_next_stage.saturating_sub(read_bytes);
+        if needed >= self.goal {
+            (self.goal, self.bytes) = (needed, self.bytes.max(needed));
+        } else if self.bytes_until_next_stage == 0 {
+            self.goal = needed.max(self.bytes.saturating_sub(STAGE_BYTES));
+            self.bytes_until_next_stage = 2 * (self.bytes - self.goal);
+        }
+        if queued.is_some() || self.bytes != before {
+            resize(socket, self.bytes);
+        }
+    }
+
     fn of(socket: &TcpStream) -> Option<Box<Self>> {
         let info = getsockopt(socket, TcpInfo).ok()?;
         // The names are those of the kernel's fields.
@@ -135,7 +173,14 @@ impl PacedBuffer {
             if advmss as usize > MIN_WINDOW_BYTES / 2 { PROBE_DELAY } else { Duration::ZERO };
         let pace = Pace::new(Duration::from_micros(rtt.into()) + delay, Instant::now());
         let bytes = SockRef::from(socket).recv_buffer_size().ok()?;
-        Some(Box::new(Self { pace, bytes, usual_bytes: bytes }))
+        Some(Box::new(Self {
+            pace,
+            bytes,
+            usual_bytes: bytes,
+            goal: bytes,
+            bytes_until_next_stage: 0,
+            queued: None,
+        }))
     }
 }
 

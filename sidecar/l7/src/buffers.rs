@@ -32,8 +32,8 @@ const SMALL_READ_BYTES: usize = 8 << 10;
 const MEMORY_PER_LARGE_READER: usize = 8 << 20;
 /// The buffers toward a slow reader, and hyper's other buffers of the same request.
 const SMALL_BUFFERS_BYTES: usize = 40 << 10;
-/// An upload also holds the data that hyper and TLS have read ahead.
-pub(crate) const READ_AHEAD_BYTES: usize = 24 << 10;
+/// The data that TLS, or hyper's server, reads ahead.
+const READ_AHEAD_BYTES: usize = 24 << 10;
 
 static LARGE_READERS: ConnectionCounter = ConnectionCounter::new();
 
@@ -82,9 +82,10 @@ pub(crate) fn paced_body_bytes(received_bytes: usize) -> usize {
 pub(crate) struct ReadMemory(AtomicUsize);
 
 impl ReadMemory {
-    pub(crate) fn set(&self, buffer: &ReceiveBuffer, limit: &ReadLimit, other_bytes: usize) {
+    pub(crate) fn set(&self, buffer: &ReceiveBuffer, limit: &ReadLimit, reads_ahead: bool) {
+        let ahead = if reads_ahead { READ_AHEAD_BYTES } else { 0 };
         let grown = if limit.has_grown { window_bytes() } else { 0 };
-        self.0.store(buffer.paced_bytes().map_or(0, |bytes| bytes + grown + other_bytes), Relaxed);
+        self.0.store(buffer.paced_bytes().map_or(0, |bytes| bytes + grown + ahead), Relaxed);
     }
 
     pub(crate) fn stalled_body_bytes(&self) -> usize {

@@ -309,13 +309,23 @@ impl AsyncRead for Transport {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let (transport, before) = (self.get_mut(), buffer.filled().len());
+        transport.receive_buffer.begin_read(transport.socket.tcp());
         let mut read = |buffer: &mut ReadBuf<'_>| transport.socket.poll_read(cx, buffer);
         let read = match transport.is_http1 {
             true => transport.read_limit.poll_read(response_read_bytes(), buffer, read),
             false => read(buffer),
         };
-        let read = ready!(transport.fail_if_peer_is_lost(cx, read));
         let count = buffer.filled().len() - before;
+        if transport.is_http1 {
+            let Self { socket, receive_buffer, read_limit, progress, .. } = transport;
+            receive_buffer.end_read(socket.tcp(), count);
+            progress.read_memory.set(
+                receive_buffer,
+                read_limit,
+                !matches!(socket, Socket::Application(_)),
+            );
+        }
+        let read = ready!(transport.fail_if_peer_is_lost(cx, read));
         // The failed write has consumed the socket's error. EPIPE follows a clean end.
         let hidden = transport.upload_error.filter(|kind| *kind != io::ErrorKind::BrokenPipe);
         if let (Ok(()), 0, Some(kind)) = (&read, count, hidden) {
@@ -327,10 +337,6 @@ impl AsyncRead for Transport {
             Ok(()) => {
                 if count > SMALL_MESSAGE_BYTES / 2 {
                     progress.has_grown_buffers.store(true, Relaxed);
-                }
-                if transport.is_http1 {
-                    transport.receive_buffer.record_read(transport.socket.tcp(), count);
-                    progress.read_memory.set(&transport.receive_buffer, &transport.read_limit, 0);
                 }
                 progress.has_read.store(true, Relaxed);
                 progress.is_unanswered.store(false, Relaxed);

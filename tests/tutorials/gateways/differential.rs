@@ -1,4 +1,4 @@
-//! The default clients of Go and Java send the same requests to nginx, directly and through a gateway.
+//! The default clients of Go and Java send the same requests through nginx and through a gateway.
 
 use std::fs;
 
@@ -41,7 +41,7 @@ fn go_and_java_get_the_responses_of_nginx() {
     tools::require(&["nginx", "go", "javac"]);
     let mut edge = Edge::start("api");
     let dir = edge.mesh.agent.dir().to_str().unwrap().to_owned();
-    let (_nginx, [plain, _, direct]) = start_nginx(dir.as_ref());
+    let (_nginx, [plain, _, proxy]) = start_nginx(dir.as_ref());
     fs::write(format!("{dir}/nginx/files/stored"), "").unwrap();
     edge.mesh.start_sidecar("site", "site", plain, 1);
     edge.write_certificate("site", &["localhost", "shop.test"]);
@@ -59,13 +59,13 @@ fn go_and_java_get_the_responses_of_nginx() {
         [(&*go, &[][..], &UNESCAPED[..]), ("java", &["-cp", &dir, "Probe"], &[])]
     {
         let requests = [&REQUESTS, extra].concat();
-        let [directly, through_gateway] = [direct, gateway.port].map(|port| {
+        let [through_nginx, through_gateway] = [proxy, gateway.port].map(|port| {
             let origin = format!("https://localhost:{port}");
             tools::must(program, &[flags, &[&ca, &origin], &requests].concat())
         });
         assert_eq!(through_gateway.lines().count(), requests.len(), "{through_gateway}");
         for ((expected, found), request) in
-            directly.lines().zip(through_gateway.lines()).zip(requests)
+            through_nginx.lines().zip(through_gateway.lines()).zip(requests)
         {
             assert_eq!(found, expected, "{program}: {request}");
         }

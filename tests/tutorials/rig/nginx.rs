@@ -6,7 +6,7 @@ use harness::{Process, eventually, ports};
 
 use super::tls::Certificate;
 
-/// Starts nginx, and returns it with its ports for HTTP/1.1, HTTP/2 and TLS.
+/// Starts nginx, and returns it with its ports for HTTP/1.1, HTTP/2, and a reverse proxy with TLS.
 pub(crate) fn start_nginx(dir: &Path) -> (Process, [u16; 3]) {
     let root = dir.join("nginx");
     fs::create_dir_all(root.join("files/folder")).expect("the directory is writable");
@@ -24,8 +24,7 @@ pub(crate) fn start_nginx(dir: &Path) -> (Process, [u16; 3]) {
         http {{
           access_log off; absolute_redirect off; {temporary}
           server {{
-            listen 127.0.0.1:{http1} sndbuf=32k; listen 127.0.0.1:{http2} http2; listen 127.0.0.1:{tls} ssl http2;
-            ssl_certificate tls.pem; ssl_certificate_key tls.pem;
+            listen 127.0.0.1:{http1} sndbuf=32k; listen 127.0.0.1:{http2} http2;
             root files; gzip on; gzip_types text/plain; dav_methods PUT; client_max_body_size 4m;
             location /echo {{ return 200 "$request_method $request_uri [$http_x_note] [$cookie_b]"; }}
             location /small {{ client_max_body_size 1k; return 200; }}
@@ -33,6 +32,11 @@ pub(crate) fn start_nginx(dir: &Path) -> (Process, [u16; 3]) {
             location /empty {{ return 204; }}
             location /trailer {{ add_trailer x-sum 42; return 200 "part"; }}
             location /slow {{ limit_rate 1k; alias files/large; }}
+          }}
+          server {{
+            listen 127.0.0.1:{tls} ssl http2; ssl_certificate tls.pem; ssl_certificate_key tls.pem;
+            client_max_body_size 0;
+            location / {{ proxy_pass http://127.0.0.1:{http1}; proxy_http_version 1.1; }}
           }}
         }}"#
     );

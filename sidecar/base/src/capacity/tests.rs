@@ -68,7 +68,7 @@ fn heavy_client_loses_its_connections_first() {
     let heavy = rig.fill([50; 8], Phase::Waiting);
     light.extend(rig.fill(6..8, Phase::Waiting));
     assert!(rig.connect(100).is_ok());
-    assert_eq!((evicted(&light), evicted(&heavy)), (vec![], vec![0]));
+    assert_eq!((evicted(&light), evicted(&heavy)), (vec![], vec![0, 1]), "one more is the batch");
 }
 
 #[test]

@@ -21,9 +21,7 @@ use tokio::{
 
 use super::stream::{ClientStream, Io};
 use crate::{
-    buffers::{
-        READ_AHEAD_BYTES, REQUEST_READ_BYTES, ReadLimit, SMALL_MESSAGE_BYTES, limit_socket_buffers,
-    },
+    buffers::{REQUEST_READ_BYTES, ReadLimit, SMALL_MESSAGE_BYTES, limit_socket_buffers},
     session::Session,
     splice::Splice,
 };
@@ -114,6 +112,21 @@ impl<'a> ClientSocket<'a> {
         matches!(timeout(limit, closing).await, Ok(Ok(())))
     }
 
+    fn poll_read_http1(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        self.receive_buffer.begin_read(self.stream.tcp());
+        let read = self.read_limit.poll_read(REQUEST_READ_BYTES, buffer, |buffer| {
+            Pin::new(self.stream.io()).poll_read(cx, buffer)
+        });
+        self.receive_buffer.end_read(self.stream.tcp(), buffer.filled().len() - before);
+        self.session.read_memory.set(&self.receive_buffer, &self.read_limit, true);
+        read
+    }
+
     fn poll_write_stream(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = match self.send_queue.poll_admit(cx, self.stream.tcp(), bytes)? {
             Poll::Ready(admitted) => self.writer().poll_write(cx, admitted),
@@ -138,11 +151,9 @@ impl AsyncRead for ClientSocket<'_> {
     ) -> Poll<io::Result<()>> {
         let (socket, before) = (self.get_mut(), buffer.filled().len());
         if socket.first_bytes.is_empty() {
-            let mut read =
-                |buffer: &mut ReadBuf<'_>| Pin::new(socket.stream.io()).poll_read(cx, buffer);
             ready!(match socket.is_http1 {
-                true => socket.read_limit.poll_read(REQUEST_READ_BYTES, buffer, read),
-                false => read(buffer),
+                true => socket.poll_read_http1(cx, buffer),
+                false => Pin::new(socket.stream.io()).poll_read(cx, buffer),
             })?;
         } else {
             let count = socket.first_bytes.len().min(buffer.remaining());
@@ -156,12 +167,6 @@ impl AsyncRead for ClientSocket<'_> {
         socket.has_client_ended = read.is_empty();
         socket.counts.sent.fetch_add(read.len() as u64, Relaxed);
         if socket.is_http1 {
-            socket.receive_buffer.record_read(socket.stream.tcp(), read.len());
-            socket.session.read_memory.set(
-                &socket.receive_buffer,
-                &socket.read_limit,
-                READ_AHEAD_BYTES,
-            );
             let mut state = socket.session.http1();
             state.scanner.feed(read);
             state.has_grown_buffers |= read.len() > SMALL_MESSAGE_BYTES;
