@@ -23,7 +23,7 @@ use std::{
     net::SocketAddr,
     ops::Range,
     sync::Arc,
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use lictor_api::mesh::v1::{self, reported_problem::Code};
@@ -138,7 +138,10 @@ impl Gateway {
                 .values()
                 .any(|it| it.mode == Mode::Health && it.sockets.first_error().is_some());
         let interval = if awaits_health_port { HANDOVER_POLL_INTERVAL } else { POLL_INTERVAL };
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let expiry = self.unusable_from().and_then(|it| u64::try_from(it).ok()?.checked_sub(now));
         tokio::select! {
+            () = sleep(Duration::from_secs(expiry.unwrap_or(0) + 1)), if expiry.is_some() => {}
             _ = self.identities.changed() => {}
             _ = self.listener_leaves.changed() => {}
             () = sleep(interval), if self.needs_polling => {}
@@ -155,8 +158,11 @@ impl Gateway {
         self.settings = Arc::clone(settings);
         let mesh_key = self.mesh_key();
         let failures = &self.environment.state.failures;
-        let has_new_certificates =
-            self.certificates.update(&settings.certificates, mesh_key.as_ref(), failures).await;
+        let hosts = || listener::tls_hosts(settings, snapshot);
+        let has_new_certificates = self
+            .certificates
+            .update(&settings.certificates, mesh_key.as_ref(), hosts, failures)
+            .await;
         if has_new_settings {
             self.update_policies();
         }
@@ -164,12 +170,13 @@ impl Gateway {
             self.compile_listeners();
             metrics::listener_expiry(self.certificates.first_expiry());
         }
+        self.update_health_listener();
         self.update_backends(snapshot);
         self.close_removed_ports().await;
         self.update_ports(snapshot);
         let listener_error = self.unready_reason(mesh_key.is_some());
         if listener_error.is_none() && !std::mem::replace(&mut self.has_been_ready, true) {
-            self.add_health_listener();
+            self.update_health_listener();
             self.update_ports(snapshot);
         }
         self.needs_polling = self.policies.jwt_providers.prefetch(2 * POLL_INTERVAL)
@@ -195,6 +202,10 @@ impl Gateway {
             let closed = error.map(|error| (ALWAYS, Code::ListenerClosed, error.clone()));
             let used = tls.iter().flat_map(|tls| &tls.certificates);
             let of_certificates = used.flat_map(|it| self.certificates.problems(&it.id));
+            let missing = tls.iter().filter(|it| it.certificates.is_empty()).map(|_| {
+                (ALWAYS, Code::CertificateUnusable, "the listener has no certificate".to_owned())
+            });
+            let of_certificates = of_certificates.chain(missing);
             let routed = routed.remove(port).unwrap_or_default();
             let mismatch = tls.as_ref().and_then(|tls| self.certificates.mismatch(tls, &routed));
             problems.extend(closed.into_iter().chain(of_certificates).chain(mismatch).map(
@@ -243,9 +254,11 @@ impl Gateway {
             .filter(|_| !serves_plaintext)
     }
 
-    /// The port opens only once the gateway is ready, so that a TCP check can tell.
-    fn add_health_listener(&mut self) {
-        if let Some(address) = self.health_address.filter(|_| self.has_been_ready) {
+    /// The port is open only while the gateway can serve, so that the agent's TCP check can tell.
+    fn update_health_listener(&mut self) {
+        if self.unusable_from().is_some_and(has_passed) {
+            self.listener_settings.retain(|_, it| !it.is_for_health);
+        } else if let Some(address) = self.health_address.filter(|_| self.has_been_ready) {
             let health = || Arc::new(ListenerSettings::for_health_checks(address));
             self.listener_settings.entry(address.port().into()).or_insert_with(health);
         }
@@ -297,7 +310,6 @@ impl Gateway {
                 }
             }
         }
-        self.add_health_listener();
     }
 
     /// A backend keeps its connections and its health across updates. Requests that are running

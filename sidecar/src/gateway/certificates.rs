@@ -3,7 +3,7 @@
 //! INVARIANT: a working certificate stays in use if its replacement is unreadable or has a [`Defect`].
 //! Tools replace the certificate file and the key file one after the other.
 
-use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
+use std::{cell::LazyCell, collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 
 use lictor_api::{
     error::chain,
@@ -54,6 +54,8 @@ struct Loaded {
     problem: Option<String>,
     /// The time after which a rejected `input` is checked again.
     retry_at: Option<ASN1Time>,
+    /// The configured hosts with which `input` had [`Defect::OtherNames`].
+    rejected_for: Option<Vec<HostPattern>>,
 }
 
 #[derive(Clone)]
@@ -81,8 +83,10 @@ impl Certificates {
         &mut self,
         wanted: &[v1::GatewayCertificate],
         mesh_key: Option<&Arc<CertifiedKey>>,
+        hosts: impl Fn() -> Vec<HostPattern>,
         failures: &Failures,
     ) -> bool {
+        let hosts = LazyCell::new(hosts);
         let (mut previous, mut has_changed) = (std::mem::take(&mut self.by_id), false);
         self.has_files = wanted.iter().any(|it| matches!(it.source, Some(Source::Files(_))));
         for v1::GatewayCertificate { id, source } in wanted {
@@ -93,11 +97,12 @@ impl Certificates {
                 Some(Source::Files(files)) => Some(read_files(files.clone()).await),
                 None => Some(Input::Unreadable("its kind needs a newer gateway".to_owned())),
             };
-            let is_due = loaded.retry_at.is_some_and(|it| it < ASN1Time::now());
+            let is_due = loaded.retry_at.is_some_and(|it| it < ASN1Time::now())
+                || loaded.rejected_for.as_ref().is_some_and(|it| *it != *hosts);
             if let Some(input) =
                 input.filter(|input| is_due || loaded.input.as_ref() != Some(input))
             {
-                has_changed |= loaded.load(id, input, failures);
+                has_changed |= loaded.load(id, input, &hosts, failures);
             }
             self.by_id.insert(id.clone(), loaded);
         }
@@ -188,7 +193,7 @@ impl Loaded {
     }
 
     /// Returns whether the listeners get a new certificate.
-    fn load(&mut self, id: &str, input: Input, failures: &Failures) -> bool {
+    fn load(&mut self, id: &str, input: Input, hosts: &[HostPattern], failures: &Failures) -> bool {
         let key = match &input {
             Input::Mesh(key) => Ok(Arc::clone(key)),
             Input::Pem(pair) => {
@@ -196,12 +201,19 @@ impl Loaded {
             }
             Input::Unreadable(reason) => Err(reason.clone()),
         };
-        (self.input, self.retry_at) = (Some(input), None);
+        (self.input, self.retry_at, self.rejected_for) = (Some(input), None, None);
         let key = key.inspect_err(|error| self.report(id, error, self.served.is_some(), failures));
         let (Ok(key), now) = (key, ASN1Time::now()) else { return false };
         let works_until = self.usable_until().filter(|end| now <= *end);
-        let working = works_until.and(self.served.as_ref()).map_or(&[][..], |it| &it.key.cert);
-        let defect = defect::check(&key.cert, working, now).err().filter(|_| !self.is_from_mesh());
+        let (new, working) = (Certificate::parse(key), works_until.and(self.served.as_ref()));
+        let loses_hosts =
+            || working.is_some_and(|it| it.serves_any(hosts)) && !new.serves_any(hosts);
+        let defect =
+            defect::check(&new.key.cert, working.map_or(&[], |it| &it.key.cert), now).err();
+        let defect = defect
+            .or_else(|| loses_hosts().then_some(Defect::OtherNames))
+            .filter(|_| !self.is_from_mesh());
+        self.rejected_for = (defect == Some(Defect::OtherNames)).then(|| hosts.to_vec());
         if let Some(defect) = defect {
             self.report(id, &defect.to_string(), works_until.is_some(), failures);
             self.retry_at =
@@ -213,7 +225,7 @@ impl Loaded {
             tracing::info!(certificate = id, "certificate loaded");
             self.problem = None;
         }
-        (self.served, self.defect) = (Some(Arc::new(Certificate::parse(key))), defect);
+        (self.served, self.defect) = (Some(Arc::new(new)), defect);
         true
     }
 
@@ -227,6 +239,18 @@ impl Loaded {
 }
 
 impl Certificate {
+    fn serves_any(&self, hosts: &[HostPattern]) -> bool {
+        hosts.iter().any(|host| {
+            self.names.iter().any(|name| match (name, host) {
+                (_, HostPattern::Any) => false,
+                (pattern, HostPattern::Exact(it)) | (HostPattern::Exact(it), pattern) => {
+                    pattern.matches(it)
+                }
+                _ => name == host,
+            })
+        })
+    }
+
     fn parse(key: Arc<CertifiedKey>) -> Self {
         let chain =
             Vec::from_iter(key.cert.iter().map_while(|der| parse_x509_certificate(der).ok()));
@@ -262,16 +286,39 @@ fn dns_names(certificate: &X509Certificate<'_>) -> Vec<HostPattern> {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn hostname_outside_the_certificate_is_a_problem() {
-        let made = rcgen::generate_simple_self_signed(["*.shop.test".to_owned()]).unwrap();
+    fn issue(name: &str) -> [v1::GatewayCertificate; 1] {
+        let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
         let source = Some(Source::Inline(v1::InlineKeyPair {
             certificate_pem: made.cert.pem(),
             private_key_pem: made.signing_key.serialize_pem(),
         }));
+        [v1::GatewayCertificate { id: "shop".to_owned(), source }]
+    }
+
+    #[tokio::test]
+    async fn certificate_for_other_names_waits_for_their_routes() {
+        let (mut certificates, other) = (Certificates::default(), issue("other.test"));
+        for (wanted, host, is_loaded) in [
+            (&issue("www.shop.test"), "www.shop.test", true),
+            (&issue("*.shop.test"), "www.shop.test", true),
+            (&other, "www.shop.test", false),
+            (&other, "*.shop.test", false),
+            (&other, "other.test", true),
+        ] {
+            let hosts = || vec![HostPattern::parse(host).unwrap()];
+            let has_changed = certificates.update(wanted, None, hosts, &Failures::default()).await;
+            assert_eq!(
+                [has_changed, certificates.first_problem().is_none()],
+                [is_loaded; 2],
+                "{host}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn hostname_outside_the_certificate_is_a_problem() {
         let (mut certificates, id) = (Certificates::default(), "shop".to_owned());
-        let wanted = [v1::GatewayCertificate { id: id.clone(), source }];
-        certificates.update(&wanted, None, &Failures::default()).await;
+        certificates.update(&issue("*.shop.test"), None, Vec::new, &Failures::default()).await;
         for (host, expected) in [("", 0), ("WWW.shop.test", 0), ("*.test", 0), ("shop.test", 1)] {
             let used = vec![v1::ListenerCertificate { id: id.clone(), host: host.to_owned() }];
             let tls = v1::GatewayTls { certificates: used, ..<_>::default() };

@@ -15,6 +15,8 @@ pub(super) enum Defect {
     NotForServers,
     #[error("it lacks a valid intermediate certificate, which the previous one had; append it")]
     LostIssuer,
+    #[error("it is valid for none of the hostnames that the previous one served")]
+    OtherNames,
 }
 
 /// `working` is the chain in use, or empty. Only it can show that clients need an intermediate.

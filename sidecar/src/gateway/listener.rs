@@ -1,12 +1,16 @@
 //! The configuration of a gateway's listener, as its connections see it.
 
-use std::{collections::HashMap, net::SocketAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    net::SocketAddr,
+    sync::Arc,
+};
 
 use http::HeaderValue;
 use lictor_api::mesh::v1;
 use lictor_rules::{
     InvalidRule,
-    gateway::{ForwardingTrust, HostMap, Redirect, Route},
+    gateway::{ForwardingTrust, HostMap, HostPattern, Redirect, Route},
 };
 use lictor_sidecar_base::capacity::Capacity;
 use rustls::ServerConfig;
@@ -185,4 +189,15 @@ pub(super) fn index_hosts(snapshot: &Snapshot) -> HashMap<u32, HostMap<Arc<Virtu
         }
     }
     by_port
+}
+
+/// Returns the hostnames of the TLS listeners and of their routes.
+pub(super) fn tls_hosts(settings: &v1::Gateway, snapshot: &Snapshot) -> Vec<HostPattern> {
+    let secure = BTreeMap::from_iter(
+        settings.listeners.iter().filter_map(|it| Some((it.port, it.tls.as_ref()?))),
+    );
+    let own =
+        secure.values().flat_map(|it| &it.certificates).flat_map(|it| HostPattern::parse(&it.host));
+    let routed = snapshot.virtual_hosts.values().filter(|it| secure.contains_key(&it.port));
+    own.chain(routed.flat_map(|it| it.hosts.iter().cloned())).collect()
 }

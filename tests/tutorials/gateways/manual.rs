@@ -37,7 +37,7 @@ fn examples_work_in_reading_order() {
     mesh.write_entry("jwt-provider", "login", provider);
 
     let free_ports = PORTS.map(|_| ports::free().to_string());
-    let (agent, mut gateways) = (&mesh.agent, Vec::new());
+    let (agent, mut processes) = (&mesh.agent, Vec::new());
     let [http_port, https_port, ..] = &free_ports;
     let _acme = start_acme_server(agent, http_port);
     for section in PAGES.into_iter().flat_map(pages::read_sections) {
@@ -47,13 +47,13 @@ fn examples_work_in_reading_order() {
             block.sample = block.sample.map(|sample| replace_ports(&sample, &free_ports));
             match (block.language.as_str(), block.text.strip_suffix(" 2>&1 &\n")) {
                 ("hcl", _) => pages::write_example(agent, &block.text, &place),
-                ("sh", Some(command)) => gateways.push(start_in_background(agent, command)),
+                ("sh", Some(command)) => processes.push(start_in_background(agent, command)),
                 ("sh", None) => run_until_expected(agent, &block, &place),
                 (language, _) => panic!("{place} has an unchecked {language} block"),
             }
         }
     }
-    assert_eq!(gateways.len(), 3);
+    assert_eq!(processes.len(), 4);
     let text = format!(
         "openssl s_client -connect 127.0.0.1:{https_port} < /dev/null | openssl x509 | \
          cmp - letsencrypt/archive/shop.example.com/cert2.pem"

@@ -56,14 +56,14 @@ fn gateway_is_ready_only_while_it_can_serve() {
     health.wait_until_ready("the health port");
     TcpStream::connect(("127.0.0.2", health.port)).expect("the port is open on every address");
     use_certificates(&["unwritten"]);
-    health.wait_for_outcome("GET /ready", "503 not_ready");
+    assert_closed_for("no listener has a usable certificate");
     use_certificates(&["shop"]);
     health.wait_until_ready("the health port");
 
     let deleted =
         mesh.agent.cli(&["config", "delete", "-kind=file-system-certificate", "-name=shop"]);
     assert!(deleted.status.success());
-    health.wait_for_outcome("GET /ready", "503 not_ready");
+    assert_closed_for("no listener has a usable certificate");
     use_certificates(&["shop"]);
     health.wait_until_ready("the health port");
 
