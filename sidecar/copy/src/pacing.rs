@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;
 use tokio::{io::Interest, net::TcpStream};
 
-use crate::{is_memory_tight, lost_peer::TcpInfo};
+use crate::{is_memory_tight, lost_peer::TcpInfo, stalls::has_many_connections};
 
 /// The smallest receive buffer or HTTP/2 window.
 pub const MIN_WINDOW_BYTES: usize = 16 << 10;
@@ -26,8 +26,6 @@ const FIRST_BUFFER_BYTES: usize = 72 << 10;
 const STAGE_BYTES: usize = 64 << 10;
 const SMALL_UNSENT_BYTES: u32 = 4 << 10;
 const SMALL_SEGMENT_BYTES: u32 = 4 << 10;
-/// A sender waits this long if the window is smaller than its segments.
-const PROBE_DELAY: Duration = Duration::from_millis(200);
 /// Up to this round-trip time, even the smallest window allows megabytes per second.
 const NEARBY_ROUND_TRIP: Duration = Duration::from_millis(5);
 const MEASURING_PERIOD: Duration = Duration::from_secs(1);
@@ -41,7 +39,7 @@ sockopt_impl!(
 
 /// Lets a connection with a large MTU work with a small window. Call this before it connects.
 pub fn limit_segments(socket: &impl AsFd) {
-    if is_memory_tight() {
+    if is_memory_tight() || has_many_connections() {
         drop(SockRef::from(socket).set_tcp_mss(SMALL_SEGMENT_BYTES));
     }
 }
@@ -87,6 +85,8 @@ struct PacedBuffer {
     pace: Pace,
     bytes: usize,
     usual_bytes: usize,
+    /// Two segments. With a smaller window, the sender would wait for a timer.
+    min_bytes: usize,
     /// The size at the end of the current stage.
     goal: usize,
     bytes_until_next_stage: usize,
@@ -99,8 +99,9 @@ impl ReceiveBuffer {
     pub fn fixed(socket: &TcpStream, usual_bytes: usize) -> Self {
         let mut paced = is_memory_tight().then(|| PacedBuffer::of(socket)).flatten();
         if let Some(paced) = &mut paced {
-            (paced.bytes, paced.usual_bytes) = (FIRST_BUFFER_BYTES, usual_bytes);
-            paced.goal = paced.pace.window.min(paced.bytes);
+            (paced.bytes, paced.usual_bytes) =
+                (FIRST_BUFFER_BYTES.max(paced.min_bytes), usual_bytes);
+            paced.goal = paced.pace.window.max(paced.min_bytes).min(paced.bytes);
         }
         resize(socket, paced.as_ref().map_or(usual_bytes, |it| it.bytes));
         Self(paced)
@@ -152,7 +153,7 @@ impl PacedBuffer {
         }
         // Rounding keeps the size from changing with every measurement.
         let needed = self.pace.record(read_bytes, Instant::now()).min(self.usual_bytes);
-        let needed = needed.next_power_of_two().min(self.usual_bytes);
+        let needed = needed.max(self.min_bytes).next_power_of_two().min(self.usual_bytes);
         self.bytes_until_next_stage = self.bytes_until_next_stage.saturating_sub(read_bytes);
         if needed >= self.goal {
             (self.goal, self.bytes) = (needed, self.bytes.max(needed));
@@ -168,15 +169,16 @@ impl PacedBuffer {
     fn of(socket: &TcpStream) -> Option<Box<Self>> {
         let info = getsockopt(socket, TcpInfo).ok()?;
         // The names are those of the kernel's fields.
-        let [rtt, advmss] = [info[17], info[21]].map(u32::from_ne_bytes);
-        let delay =
-            if advmss as usize > MIN_WINDOW_BYTES / 2 { PROBE_DELAY } else { Duration::ZERO };
-        let pace = Pace::new(Duration::from_micros(rtt.into()) + delay, Instant::now());
+        let [snd_mss, rtt, advmss] = [info[4], info[17], info[21]].map(u32::from_ne_bytes);
+        // A peer that limits our segments also limits its own.
+        let min_bytes = if snd_mss <= SMALL_SEGMENT_BYTES { 0 } else { 2 * advmss as usize };
+        let pace = Pace::new(Duration::from_micros(rtt.into()), Instant::now());
         let bytes = SockRef::from(socket).recv_buffer_size().ok()?;
         Some(Box::new(Self {
             pace,
             bytes,
             usual_bytes: bytes,
+            min_bytes,
             goal: bytes,
             bytes_until_next_stage: 0,
             queued: None,

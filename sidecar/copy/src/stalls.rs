@@ -112,6 +112,11 @@ pub fn stalled_bytes() -> usize {
     lock().bytes
 }
 
+/// Returns whether memory would be tight if all open connections stalled.
+pub(crate) fn has_many_connections() -> bool {
+    OPEN_CONNECTIONS.load(Relaxed) > crate::limit::memory_limit() >> 20
+}
+
 /// Returns the memory limit minus the fixed memory cost of all open connections.
 fn available_bytes() -> usize {
     let limit = crate::limit::memory_limit();

@@ -9,6 +9,7 @@ pub mod filter;
 pub mod path_aliases;
 pub(crate) mod receive;
 pub(crate) mod send;
+pub(crate) mod wakeup;
 pub(crate) mod window;
 
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -8,14 +8,14 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
 
 use lictor_copy::{is_memory_tight, memory_limit, pacing::Pace};
 
-use super::{connection_window_bytes, saturate};
+use super::{connection_window_bytes, saturate, wakeup::MAX_WAKEUPS};
 use crate::buffers::stream_window_bytes;
 
 /// The limit for all grown windows of a connection.
@@ -39,6 +39,8 @@ pub(crate) struct Demand {
     withheld_bytes: AtomicUsize,
     /// The latest request for a larger window, or 0.
     wanted_bytes: AtomicUsize,
+    /// See [`super::wakeup`].
+    pub(super) needs_wakeup: AtomicBool,
 }
 
 /// The connection's part.
@@ -50,6 +52,7 @@ pub(crate) struct Windows {
     /// The current additions to the initial windows.
     stream_extra: usize,
     connection_extra: usize,
+    wakeups: u32,
 }
 
 impl Windows {
@@ -62,15 +65,20 @@ impl Windows {
             (self.demand.open_bodies.load(Relaxed), self.demand.wanted_bytes.swap(0, Relaxed));
         // Rounding keeps the size from changing with every stream.
         let shares = bodies.next_power_of_two();
-        if bodies == 0 || is_memory_tight() {
+        let budget = memory_limit() / if is_memory_tight() { 32 } else { 8 };
+        let left = budget.checked_sub(GRANTED_BYTES.load(Relaxed));
+        if bodies == 0 || left.is_none() || self.wakeups == MAX_WAKEUPS {
             self.set_grant(0);
-        } else if wanted > 0 {
-            let left = (memory_limit() / 8).saturating_sub(GRANTED_BYTES.load(Relaxed));
+        } else if let Some(left) = left.filter(|_| wanted > 0) {
             let most = MAX_GRANT_BYTES.min(self.granted_bytes + left / 2);
             self.set_grant(wanted.saturating_mul(shares).clamp(self.granted_bytes, most));
         }
         let extra = self.granted_bytes / shares;
         if extra != self.stream_extra && set(saturate(stream_window_bytes() + extra)) {
+            if extra > self.stream_extra {
+                self.wakeups += 1;
+                self.demand.needs_wakeup.store(true, Relaxed);
+            }
             self.stream_extra = extra;
         }
     }

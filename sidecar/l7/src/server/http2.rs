@@ -22,7 +22,7 @@ use crate::{
     headers::{expects_continue, remove_hop_by_hop_headers},
     http2::{
         discard::discard, filter::FrameFilter, path_aliases::PathAliases, send::BodySender,
-        server_builder, window::Windows, wrap_socket,
+        server_builder, wakeup::WakingSocket, window::Windows, wrap_socket,
     },
     incoming::IncomingBody,
     record::{ConnectionRecord, RequestRecord},
@@ -45,9 +45,10 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
         let aliases = is_first_hop.then(Arc::<PathAliases>::default);
         let filter = FrameFilter::for_client_frames(is_first_hop).with_aliases(aliases.clone());
         let builder = server_builder(HEADER_LIMIT_FACTOR * dispatcher.max_header_bytes);
-        let mut handshake = builder.handshake::<_, Bytes>(wrap_socket(socket, filter));
-        let (mut connection, mut is_closing) = (None, self.session.is_retired.load(SeqCst));
         let mut windows = Windows::default();
+        let socket = WakingSocket::new(wrap_socket(socket, filter), &windows.demand);
+        let mut handshake = builder.handshake::<_, Bytes>(socket);
+        let (mut connection, mut is_closing) = (None, self.session.is_retired.load(SeqCst));
         let ended = self.drive(|command, cx| -> Poll<Result<(), h2::Error>> {
             is_closing |= command == Command::CloseGracefully;
             let connection = match &mut connection {
