@@ -33,7 +33,8 @@ const MEMORY_PER_LARGE_READER: usize = 8 << 20;
 /// The buffers toward a slow reader, and hyper's other buffers of the same request.
 const SMALL_BUFFERS_BYTES: usize = 40 << 10;
 /// The data that TLS, or hyper's server, reads ahead.
-const READ_AHEAD_BYTES: usize = 24 << 10;
+const USUAL_READ_AHEAD_BYTES: usize = 24 << 10;
+const MAX_READ_AHEAD_BYTES: usize = 56 << 10;
 
 static LARGE_READERS: ConnectionCounter = ConnectionCounter::new();
 
@@ -83,7 +84,12 @@ pub(crate) struct ReadMemory(AtomicUsize);
 
 impl ReadMemory {
     pub(crate) fn set(&self, buffer: &ReceiveBuffer, limit: &ReadLimit, reads_ahead: bool) {
-        let ahead = if reads_ahead { READ_AHEAD_BYTES } else { 0 };
+        let ahead = match (reads_ahead, is_memory_scarce()) {
+            (false, _) => 0,
+            (true, false) => USUAL_READ_AHEAD_BYTES,
+            // The program itself takes most of the memory that is not counted.
+            (true, true) => MAX_READ_AHEAD_BYTES,
+        };
         let grown = if limit.has_grown { window_bytes() } else { 0 };
         self.0.store(buffer.paced_bytes().map_or(0, |bytes| bytes + grown + ahead), Relaxed);
     }

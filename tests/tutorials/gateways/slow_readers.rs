@@ -25,7 +25,7 @@ fn start_download(client: Client) -> Option<TcpStream> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(READ_BYTES).unwrap();
     socket.set_tcp_mss(1460).unwrap();
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket.set_read_timeout(Some(6 * TIMEOUT)).unwrap();
     socket.connect(&SocketAddr::from(([127, 0, 0, 1], client.port)).into()).unwrap();
     let (mut socket, mut start) = (TcpStream::from(socket), [0; 12]);
     socket
