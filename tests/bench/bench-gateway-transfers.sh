@@ -57,16 +57,14 @@ gateway_mode_upload() {
   truncate -s 24M upload
   gateway_start_with_limits "${pairs[@]}"
   for gateway in "${pairs[@]}"; do
-    port=$((GATEWAY_PORT[$gateway] + 100))
+    port=$((${GATEWAY_PORT[$gateway]} + 100))
     spawn python3 "$here/gateway_transfers.py" "${GATEWAY_PORT[$gateway]}" --relay-port $port
     wait_for listening $port
   done
   for _ in $(seq "$ROUNDS"); do
     for gateway in "${pairs[@]}"; do
-      # nginx needs minutes with its default window, so one round is enough.
-      [[ $gateway != nginx || ! -f upload-nginx.seconds ]] || continue
       seconds curl -sSf --http2 -m 300 --noproxy '*' --cacert public.pem --connect-to ::127.0.0.1: -T upload \
-        "https://$GATEWAY_HOST:$((GATEWAY_PORT[$gateway] + 100))$GATEWAY_PREFIX/stored" >> "upload-$gateway.seconds"
+        "https://$GATEWAY_HOST:$((${GATEWAY_PORT[$gateway]} + 100))$GATEWAY_PREFIX/stored" >> "upload-$gateway.seconds"
     done
   done
   http_add_row "HTTP/2 upload of 24 MiB over a round trip of 300 ms, s" upload seconds 1
