@@ -16,9 +16,11 @@ use std::{
 use memchr::memmem::find;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{coalesce::Coalescing, window::Demand};
+use super::{
+    coalesce::Coalescing,
+    window::{Demand, MAX_WAKEUPS},
+};
 
-pub(super) const MAX_WAKEUPS: u32 = 16 << 10;
 const UPDATE_HEADER: [u8; 9] = [0, 0, 4, 8, 0, 0, 0, 0, 0];
 /// The start of a SETTINGS frame that has only the initial window size.
 const WINDOW_SETTINGS: [u8; 11] = [0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4];

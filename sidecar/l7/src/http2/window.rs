@@ -15,11 +15,13 @@ use std::{
 
 use lictor_copy::{is_memory_tight, memory_limit, pacing::Pace};
 
-use super::{connection_window_bytes, saturate, wakeup::MAX_WAKEUPS};
+use super::{connection_window_bytes, saturate};
 use crate::buffers::stream_window_bytes;
 
 /// The limit for all grown windows of a connection.
 const MAX_GRANT_BYTES: usize = 16 << 20;
+/// Each growth takes one reserved byte of the connection's window.
+pub(super) const MAX_WAKEUPS: u32 = 16 << 10;
 const GROWTH_FACTOR: usize = 8;
 /// A stream is limited by its window if half of it arrives within this range of time, and the
 /// reader mostly waits.
@@ -39,7 +41,7 @@ pub(crate) struct Demand {
     withheld_bytes: AtomicUsize,
     /// The latest request for a larger window, or 0.
     wanted_bytes: AtomicUsize,
-    /// See [`super::wakeup`].
+    /// Whether a WINDOW_UPDATE must follow the next settings.
     pub(super) needs_wakeup: AtomicBool,
 }
 
