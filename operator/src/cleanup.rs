@@ -42,14 +42,14 @@ use crate::{
 };
 
 /// Timeout of the whole cleanup. The chart gives operator pods a 60-second grace period.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(20);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Total timeout of the requests to the servers.
 const SERVERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before the cleanup is retried, if some objects could not be deleted.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Longest expected time from an uninstall until an immediate reinstall has applied the operator's
-/// ConfigMap. Helm fails if the ServiceAccount disappears between its read and its patch.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The checks for an immediate reinstall, which are [`RETRY_INTERVAL`] apart. They outlast Helm's start
+/// on a busy machine. Helm fails if the ServiceAccount disappears between its read and its patch.
+const REINSTALL_CHECKS: u32 = 15;
 
 /// The cleanup could not start or did not finish.
 #[derive(Debug, thiserror::Error)]
@@ -116,8 +116,10 @@ async fn clean_up_release(
         // permissions.
         check_uninstalled(client, config).await?;
         let cleanup_rbac = release::mark_cleanup_rbac(client, config).await;
-        sleep(INSTALL_TIMEOUT).await;
-        check_uninstalled(client, config).await?;
+        for _ in 0..REINSTALL_CHECKS {
+            sleep(RETRY_INTERVAL).await;
+            check_uninstalled(client, config).await?;
+        }
         match release::delete_cleanup_rbac(client, config, cleanup_rbac).await {
             true => Ok(()),
             false => Err(CleanupError::Installed(config.release())),
