@@ -135,8 +135,11 @@ impl RebuildMonitor {
 
     /// Begins the wait for a silent secondary if necessary. Returns false if that is undecided.
     async fn start_without(&self, server: &Server, name: &str) -> Result<bool, ServerError> {
-        let cluster = server.store().snapshot().cluster.clone();
-        if !cluster.kubernetes_secondaries.contains(name)
+        let state = server.store().snapshot();
+        let cluster = &state.cluster;
+        // An operator's first entries, and those of an older version, precede its record.
+        if !(cluster.kubernetes_secondaries.contains(name) || has_entries_of(&state, name))
+            || cluster.feature_level < REBUILD_LEVEL
             || cluster.awaited_secondaries.contains(name)
             || self.has_checkpoint.load(Relaxed)
             || continues_checked_peer(server).await?
