@@ -19,7 +19,7 @@ use lictor_api::{mesh::v1::SavedState, names::prefix};
 use lictor_runtime::files;
 use prost::Message as _;
 
-use self::lease::Lease;
+use self::lease::{Lease, Leases};
 
 /// Twice the limit of a configuration.
 const MAX_FILE_BYTES: u64 = 128 << 20;
@@ -28,20 +28,30 @@ const LEASE_DIRECTORY: &str = "/dev/shm";
 #[derive(Debug, Clone)]
 pub struct StateFile {
     path: PathBuf,
-    lease_directory: PathBuf,
+    leases: Leases,
     lease: Arc<Mutex<Option<Lease>>>,
 }
 
 impl StateFile {
     fn at(directory: &Path, proxy: &str) -> Self {
-        let path = directory.join(file_name(proxy));
-        Self { path, lease_directory: LEASE_DIRECTORY.into(), lease: Arc::default() }
+        let name = file_name(proxy);
+        // Containers can share their memory directory, and have the same path for different volumes.
+        let (device, inode) = fs::metadata(directory).map_or((0, 0), |it| (it.dev(), it.ino()));
+        let prefix = format!("lictor-lease-{device:x}-{inode:x}-{name}-");
+        let leases = Leases { directory: LEASE_DIRECTORY.into(), prefix };
+        Self { path: directory.join(name), leases, lease: Arc::default() }
+    }
+
+    fn with_leases_in(mut self, directory: PathBuf) -> Self {
+        self.leases.directory = directory;
+        self
     }
 
     /// Keeps the lease beside a file that is in memory itself.
     #[must_use]
     pub fn in_memory(self) -> Self {
-        Self { lease_directory: self.path.with_file_name("."), ..self }
+        let directory = self.path.with_file_name(".");
+        self.with_leases_in(directory)
     }
 
     /// Creates the directory if necessary. `proxy` distinguishes the proxies that share it.
@@ -71,8 +81,8 @@ impl StateFile {
     /// Returns the file of another proxy in the same directory.
     #[must_use]
     pub fn sibling(&self, proxy: &str) -> Self {
-        let path = self.path.with_file_name(file_name(proxy));
-        Self { path, lease: Arc::default(), ..self.clone() }
+        Self::at(self.path.parent().unwrap_or(&self.path), proxy)
+            .with_leases_in(self.leases.directory.clone())
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -104,7 +114,7 @@ impl StateFile {
     pub(crate) fn take_lease(&self) -> io::Result<u128> {
         let mut held = self.held_lease();
         let lease = held.take().filter(Lease::is_valid);
-        Ok(held.insert(lease.map_or_else(|| Lease::create(&self.lease_directory), Ok)?).id)
+        Ok(held.insert(lease.map_or_else(|| self.leases.create(), Ok)?).id)
     }
 
     /// Invalidates the file, and a write that is under way. Does not block.
@@ -112,6 +122,12 @@ impl StateFile {
         if let Some(lease) = self.held_lease().take() {
             lease.revoke();
         }
+        self.leases.revoke_all();
+    }
+
+    /// Does not block.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.held_lease().as_ref().is_some_and(Lease::is_valid)
     }
 
     /// Returns the size. After an error, the caller must remove the outdated file.
@@ -146,7 +162,6 @@ impl StateFile {
     /// The file is invalid even after an error.
     pub(crate) fn remove(&self) -> io::Result<()> {
         self.revoke_lease();
-        self.tied_lease().into_iter().for_each(Lease::revoke);
         self.delete()
     }
 
@@ -172,7 +187,7 @@ impl StateFile {
 
     fn tied_lease(&self) -> Option<Lease> {
         let id = fs::read(self.lease_file()).ok()?.try_into().ok()?;
-        Lease::find(&self.lease_directory, u128::from_be_bytes(id))
+        self.leases.find(u128::from_be_bytes(id))
     }
 
     /// Takes the right to write. Returns `None` while another process has it.
@@ -243,18 +258,19 @@ mod tests {
             ("lease revoke write restart", false),
             ("lease write revoke lease close restart", false),
             ("lease write revoke lease write restart", true),
+            ("lease write revoke-in-successor restart", false),
+            ("lease write revoke-sibling restart", true),
         ] {
             let [disk, memory] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-            let start = || StateFile {
-                lease_directory: memory.path().into(),
-                ..StateFile::at(disk.path(), "web")
-            };
+            let start = || StateFile::at(disk.path(), "web").with_leases_in(memory.path().into());
             let (mut file, mut lease) = (start(), 0);
             for step in steps.split(' ') {
                 match step {
                     "lease" => lease = file.take_lease().unwrap(),
                     "write" => drop(file.write(&SavedState::default(), lease).unwrap()),
                     "revoke" => file.revoke_lease(),
+                    "revoke-in-successor" => start().revoke_lease(),
+                    "revoke-sibling" => file.sibling("db").revoke_lease(),
                     "close" => file.close().unwrap(),
                     "reboot" => fs::remove_dir_all(&memory).and(fs::create_dir(&memory)).unwrap(),
                     _ => {

@@ -188,6 +188,10 @@ impl<'a> Saver<'a> {
             } else if content.borrow().restrictions == restrictions {
                 self.state.is_file_outdated.store(false, Relaxed);
             }
+            // The process with the lock may have missed this update, or may wait for the disk.
+            if lock.is_none() && restrictions > *self.written.borrow() {
+                file.revoke_lease();
+            }
             self.written.send_replace(restrictions);
             if !is_deferred {
                 size = result.unwrap_or(0);
@@ -195,12 +199,21 @@ impl<'a> Saver<'a> {
             }
             let (mut changes, mut issued) = (content.clone(), certificates.clone());
             let is_current = lock.is_some() && !is_deferred && !is_failing;
+            let revoked = async {
+                while file.has_lease() {
+                    sleep(WRITE_INTERVAL).await;
+                }
+            };
             tokio::select! {
                 _ = content.wait_for(|it| it.restrictions > restrictions) => {}
                 _ = certificates.changed(), if size <= LARGE_FILE_BYTES => {}
                 () = async {
                     if is_current {
-                        tokio::select! { _ = changes.changed() => {}, _ = issued.changed() => {} }
+                        tokio::select! {
+                            _ = changes.changed() => {}
+                            _ = issued.changed() => {}
+                            () = revoked, if size > 0 => {}
+                        }
                     }
                     pause.as_mut().await;
                 } => {}

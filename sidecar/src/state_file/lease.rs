@@ -7,7 +7,7 @@ use std::{
     fs::{self, File},
     io,
     os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
 #[derive(Debug)]
@@ -18,26 +18,47 @@ pub(super) struct Lease {
     file: File,
 }
 
-impl Lease {
-    pub(super) fn create(directory: &Path) -> io::Result<Self> {
+/// All leases of one state file. During a hot restart, two processes create them.
+#[derive(Debug, Clone)]
+pub(super) struct Leases {
+    pub(super) directory: PathBuf,
+    pub(super) prefix: String,
+}
+
+impl Leases {
+    pub(super) fn create(&self) -> io::Result<Lease> {
         let id = rand::random();
-        let path = path_of(directory, id);
+        let path = self.path_of(id);
         match File::options().write(true).create_new(true).mode(0o600).open(&path) {
-            Ok(file) => Ok(Self { id, path, file }),
-            Err(error) => Err(io::Error::other(format!("{}: {error}", directory.display()))),
+            Ok(file) => Ok(Lease { id, path, file }),
+            Err(error) => Err(io::Error::other(format!("{}: {error}", self.directory.display()))),
         }
     }
 
     /// Returns `None` for a lease that was revoked, or that this process could not revoke.
-    pub(super) fn find(directory: &Path, id: u128) -> Option<Self> {
-        let path = path_of(directory, id);
+    pub(super) fn find(&self, id: u128) -> Option<Lease> {
+        let path = self.path_of(id);
         // Any user can take the name of a revoked lease.
         let found = fs::symlink_metadata(&path).ok()?;
         let is_own = found.is_file() && found.uid() == nix::unistd::geteuid().as_raw();
         let file = is_own.then(|| File::options().write(true).open(&path).ok())??;
-        Some(Self { id, path, file })
+        Some(Lease { id, path, file })
     }
 
+    pub(super) fn revoke_all(&self) {
+        for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
+            if entry.file_name().as_encoded_bytes().starts_with(self.prefix.as_bytes()) {
+                drop(fs::remove_file(entry.path()));
+            }
+        }
+    }
+
+    fn path_of(&self, id: u128) -> PathBuf {
+        self.directory.join(format!("{}{id:032x}", self.prefix))
+    }
+}
+
+impl Lease {
     pub(super) fn is_valid(&self) -> bool {
         self.file.metadata().is_ok_and(|it| it.nlink() > 0)
     }
@@ -46,8 +67,4 @@ impl Lease {
         // Another process of the proxy may have revoked it.
         drop(fs::remove_file(self.path));
     }
-}
-
-fn path_of(directory: &Path, id: u128) -> PathBuf {
-    directory.join(format!("lictor-lease-{id:032x}"))
 }

@@ -198,3 +198,23 @@ fn command(binary: &OsStr) -> Command {
     command.arg0(program()).args(env::args_os().skip(1));
     command
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs itself in a child process, with `echo` as the old binary.
+    #[test]
+    fn panic_during_the_start_returns_to_the_old_binary() {
+        const IS_CHILD: &str = "LICTOR_TEST_PANICS";
+        if env::var_os(IS_CHILD).is_some() {
+            let old_binary = Some(File::open("/bin/echo").unwrap().into());
+            let _startup = Startup(Upgrade { old_binary, ..Upgrade::default() });
+            panic!("the start fails");
+        }
+        let name = std::thread::current().name().unwrap().to_owned();
+        let mut child = Command::new(env::current_exe().unwrap());
+        let output = child.args(["--exact", &name]).env(IS_CHILD, "1").output().unwrap();
+        assert!(output.stdout.ends_with(format!("--exact {name}\n").as_bytes()), "{output:?}");
+    }
+}
