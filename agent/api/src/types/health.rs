@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{Node, NodeService};
 pub use super::check::{CheckStatus, HealthCheck, HealthCheckDefinition, InvalidCheckStatus};
+use crate::wire::{self, DecodeError};
 
 /// Returns whether maintenance mode has added the check, to a node or to a service instance.
 pub fn is_maintenance_check(id: &str) -> bool {
     id == "_node_maintenance" || id.starts_with("_service_maintenance:")
 }
-use crate::wire::{self, DecodeError};
 
 /// An entry of `GET /v1/health/service/:name`: an instance, its node, and the checks of both.
 ///
