@@ -17,6 +17,7 @@ use super::{
     registration::Registration,
     topology::{Dc, Flow, Node, PAIR, Part, Service, Style},
 };
+use crate::federation::wait_for;
 
 /// The manual's limit for the use of a removed address, and a margin.
 const MOVE_TIME: Duration = Duration::from_secs(17);
@@ -69,13 +70,16 @@ pub(super) fn drain(mesh: &mut Deployment, model: &Model, part: Part) {
     let machine = mesh.host_of(part).machine.local();
     let mut flows = Flow::all();
     flows.retain(|it| Part::Caller(it.caller) == part && it.style == Style::LongStream);
-    // The regular flows judge whether a stream may fail to open.
-    let streams = Vec::from_iter(flows.into_iter().filter_map(|flow| {
-        let opening = async move {
-            let mut messages = Client::new(flow).call().await.ok()??;
-            messages.next().await.ok().map(|_| (flow, messages))
-        };
-        machine.run(async { timeout(CALL_TIMEOUT, opening).await.ok()? })
+    flows.retain(|it| !model.expect(*it).may_fail && !model.expect(*it).may_be_denied);
+    let streams = Vec::from_iter(flows.into_iter().map(|flow| {
+        wait_for("a stream before the signal", || {
+            let opening = async move {
+                let mut messages = Client::new(flow).call().await.ok()??;
+                messages.next().await.ok().map(|_| (flow, messages))
+            };
+            let opened = machine.run(async { timeout(CALL_TIMEOUT, opening).await.ok()? });
+            opened.ok_or_else(|| format!("{flow} fails"))
+        })
     }));
     mesh.signal(part, Signal::SIGTERM);
     for (flow, mut messages) in streams {
