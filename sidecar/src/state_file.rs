@@ -28,7 +28,7 @@ const LEASE_DIRECTORY: &str = "/dev/shm";
 #[derive(Debug, Clone)]
 pub struct StateFile {
     path: PathBuf,
-    leases: Leases,
+    leases: Box<Leases>,
     lease: Arc<Mutex<Option<Lease>>>,
 }
 
@@ -38,7 +38,7 @@ impl StateFile {
         // Containers can share their memory directory, and have the same path for different volumes.
         let (device, inode) = fs::metadata(directory).map_or((0, 0), |it| (it.dev(), it.ino()));
         let prefix = format!("lictor-lease-{device:x}-{inode:x}-{name}-");
-        let leases = Leases { directory: LEASE_DIRECTORY.into(), prefix };
+        let leases = Box::new(Leases { directory: LEASE_DIRECTORY.into(), prefix });
         Self { path: directory.join(name), leases, lease: Arc::default() }
     }
 
