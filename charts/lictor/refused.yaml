@@ -129,7 +129,7 @@ ignored:
   connectInject.apiGateway.managedGatewayClass.metrics.path: gateway pods follow connectInject.metrics.defaultPrometheusScrapePath
   connectInject.apiGateway.managedGatewayClass.metrics.port: gateway pods follow connectInject.metrics.defaultPrometheusScrapePort
   connectInject.apiGateway.managedGatewayClass.openshiftSCCName: {except: ["", restricted-v2], reason: gateway pods meet the Pod Security level "restricted" and need no other SCC}
-  connectInject.apiGateway.managedGatewayClass.scaling.enabled: the operator creates no autoscalers; set gatewayAPI.maxReplicas, and create a HorizontalPodAutoscaler for the Gateway's Deployment
+  connectInject.apiGateway.managedGatewayClass.scaling.enabled: the operator creates no autoscalers; create a HorizontalPodAutoscaler for the Gateway's Deployment
   connectInject.apiGateway.serviceAccount.annotations: use spec.infrastructure.annotations of each Gateway
   connectInject.centralConfig: use a ProxyDefaults resource to set the default protocol and proxy configuration
   connectInject.certs: the operator issues the webhook's certificate

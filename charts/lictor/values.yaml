@@ -536,13 +536,14 @@ gatewayAPI:
   # GatewayClasses that the operator creates if they do not exist. It does not change a class of another controller.
   # @schema {items: {type: string, maxLength: 253, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$"}}
   classNames: [lictor, consul]
-  # Number of pods of a new Gateway. The Gateway's annotation lictor.dev/gateway-replicas overrides it.
+  # Number of pods of a Gateway, until an autoscaler or a user scales it. The Gateway's annotation
+  # lictor.dev/gateway-replicas overrides it.
   # @schema {minimum: 1, maximum: 65535}
   replicas: 1
-  # Minimum number of pods when an autoscaler or a user scales a Gateway. 0 means the value of `replicas`.
+  # Minimum number of pods when an autoscaler or a user scales a Gateway. 0 means no limit.
   # @schema {maximum: 65535}
   minReplicas: 0
-  # Maximum number of pods when an autoscaler or a user scales a Gateway. 0 means the value of `replicas`.
+  # Maximum number of pods when an autoscaler or a user scales a Gateway. 0 means no limit.
   # @schema {maximum: 65535}
   maxReplicas: 0
   # CPU and memory of each gateway pod. Connections and requests may use half of the memory limit; see
@@ -556,6 +557,17 @@ gatewayAPI:
     # Annotations of each Gateway's Service, for example to configure a cloud load balancer.
     # @schema yaml
     annotations: null
+    # Selects the implementation of new load balancers. Annotations of a Gateway override this and the next two values;
+    # see docs/kubernetes/gateway-production.md.
+    loadBalancerClass: ""
+    # Local keeps the clients' addresses. It has no effect on the type ClusterIP.
+    # @schema ["", Cluster, Local]
+    externalTrafficPolicy: ""
+    # The client networks that load balancers admit. An empty list admits all.
+    # @schema {items: {type: string, pattern: "^[0-9a-fA-F.:]+/[0-9]{1,3}$"}}
+    loadBalancerSourceRanges: []
+  # The Gateway's annotation lictor.dev/gateway-priority-class overrides it.
+  priorityClassName: ""
   # Names of the annotations that are copied from a Gateway to its Service, such as
   # external-dns.alpha.kubernetes.io/hostname.
   copiedAnnotations: []
@@ -574,6 +586,12 @@ terminatingGateways:
   logLevel: ""
   defaults:
     replicas: 1
+    # Leaves the number of pods to an autoscaler, instead of setting `replicas`.
+    autoscaled: false
+    disruptionBudget:
+      # Creates a PodDisruptionBudget if the gateway is autoscaled or has several replicas. Turn it off if you have
+      # your own, because Kubernetes never evicts a pod with two budgets.
+      enabled: true
     # Secrets and ConfigMaps to mount at /consul/userconfig/NAME, for the caFile, certFile and keyFile of linked services.
     # @schema volumes
     extraVolumes: []
@@ -608,6 +626,12 @@ ingressGateways:
   logLevel: ""
   defaults:
     replicas: 1
+    # Leaves the number of pods to an autoscaler, instead of setting `replicas`.
+    autoscaled: false
+    disruptionBudget:
+      # Creates a PodDisruptionBudget if the gateway is autoscaled or has several replicas. Turn it off if you have
+      # your own, because Kubernetes never evicts a pod with two budgets.
+      enabled: true
     service:
       # @schema [ClusterIP, NodePort, LoadBalancer]
       type: ClusterIP
@@ -654,6 +678,12 @@ meshGateway:
   # @schema ["", trace, debug, info, warn, error, TRACE, DEBUG, INFO, WARN, ERROR]
   logLevel: ""
   replicas: 1
+  # Leaves the number of pods to an autoscaler, instead of setting `replicas`.
+  autoscaled: false
+  disruptionBudget:
+    # Creates a PodDisruptionBudget if the gateway is autoscaled or has several replicas. Turn it off if you have
+    # your own, because Kubernetes never evicts a pod with two budgets.
+    enabled: true
   # The address at which other datacenters reach the gateway.
   wanAddress:
     # Service follows the gateway's Service: its load balancer, its node port or its cluster IP. NodeIP and NodeName use

@@ -90,6 +90,11 @@ pub enum ClaimError {
          the pod a ServiceAccount with the service's name"
     )]
     DefaultAccount,
+    #[error(
+        "service name {service:?} belongs to the Gateway {gateway:?}: give this pod another \
+         ServiceAccount, or recreate the Gateway with the annotation lictor.dev/gateway-workload-name"
+    )]
+    OfGateway { service: String, gateway: String },
     /// The namespace already owns the maximum number of service names.
     #[error(
         "namespace {0:?} has reached the limit of {MAX_NAMES} service names; an administrator can \

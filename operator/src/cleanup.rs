@@ -42,9 +42,11 @@ use crate::{
 };
 
 /// Timeout of the whole cleanup. The chart gives operator pods a 60-second grace period.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(40);
 /// Total timeout of the requests to the servers.
 const SERVERS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the statuses of Gateways and routes.
+const STATUSES_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before the cleanup is retried, if some objects could not be deleted.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The checks for an immediate reinstall, which are [`RETRY_INTERVAL`] apart. They outlast Helm's start
@@ -111,6 +113,13 @@ async fn clean_up_release(
         while !remove_objects(client, config).await {
             sleep(RETRY_INTERVAL).await;
             check_uninstalled(client, config).await?;
+        }
+        if config.gateway_api.enabled {
+            let retired =
+                timeout(STATUSES_TIMEOUT, Box::pin(gateways::retire_statuses(client))).await;
+            if let Err(error) = retired.map_err(BoxError::from).and_then(|it| Ok(it?)) {
+                tracing::warn!(%error, "failed to update the statuses of the Gateway API's objects");
+            }
         }
         // Delete the operator's own RBAC objects last, because the retries above need their
         // permissions.

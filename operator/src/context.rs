@@ -78,6 +78,8 @@ pub struct Context<S> {
     pub intentions: Arc<Intentions>,
     /// Whether some config entries may still carry this cluster's former name in their metadata.
     pub has_former_entries: AtomicBool,
+    /// The servers' feature level. 0 if they do not report it.
+    pub feature_level: watch::Sender<u32>,
     pub rebuild: Progress,
     pub kept_names: watch::Sender<KeptNames>,
     /// The fence of `servers`.
@@ -93,6 +95,7 @@ impl<S> Context<S> {
             client,
             config,
             servers,
+            feature_level: watch::Sender::default(),
             owners: watch::Sender::new(None),
             configured_names: watch::Sender::new(BTreeSet::new()),
             chains: watch::Sender::new(Chains::default()),

@@ -114,7 +114,7 @@ pub const FIXED_PORTS: [u16; 2] = [POD_ADMIN_PORT, POD_PROXY_PORT];
 pub const GATEWAY_CONTROLLER: &str = "lictor.dev/gateway-controller";
 /// Value of the label [`INJECT_STATUS`] on the pods of a Gateway.
 pub const GATEWAY_POD: &str = "gateway";
-/// Name of the only container in the pod of a Gateway.
+/// Name of the proxy's container in a gateway pod.
 pub const GATEWAY_CONTAINER: &str = "lictor-gateway";
 /// Full key of the standard label for the Gateway that an object belongs to.
 pub const GATEWAY_NAME_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
@@ -122,6 +122,20 @@ pub const GATEWAY_NAME_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
 pub const GATEWAY_REPLICAS: &str = "gateway-replicas";
 /// Gateway annotation: the type of the Service.
 pub const GATEWAY_SERVICE_TYPE: &str = "gateway-service-type";
+// `annotations::table` describes these annotations of a Gateway.
+pub const GATEWAY_WORKLOAD_NAME: &str = "gateway-workload-name";
+pub const GATEWAY_LOAD_BALANCER_CLASS: &str = "gateway-load-balancer-class";
+pub const GATEWAY_TRAFFIC_POLICY: &str = "gateway-external-traffic-policy";
+pub const GATEWAY_SOURCE_RANGES: &str = "gateway-source-ranges";
+pub const GATEWAY_NODE_PORTS: &str = "gateway-node-ports";
+pub const GATEWAY_PRIORITY_CLASS: &str = "gateway-priority-class";
+pub const GATEWAY_SHUTDOWN_DELAY: &str = "gateway-shutdown-delay-seconds";
+pub const GATEWAY_TRUSTED_HOPS: &str = "gateway-trusted-hops";
+pub const GATEWAY_TRUSTED_PROXIES: &str = "gateway-trusted-proxies";
+pub const GATEWAY_PROXY_PROTOCOL: &str = "gateway-proxy-protocol";
+/// Full key of an annotation on a gateway's Deployment. Only a change of its value overrides the
+/// scaling of others.
+pub const GATEWAY_CONFIGURED_REPLICAS: &str = "lictor.dev/gateway-configured-replicas";
 /// Full key of an annotation on a Gateway's objects. Its value is the Gateway's name, which may be
 /// too long for [`GATEWAY_NAME_LABEL`].
 pub const GATEWAY_OWNER: &str = "lictor.dev/gateway";

@@ -13,6 +13,7 @@ pub mod gateways;
 pub mod ownership;
 pub mod pods;
 mod protection;
+mod reporter;
 pub mod roots;
 pub mod routes;
 pub mod server_keys;

@@ -4,12 +4,15 @@
 //! INVARIANT: a record refers to another namespace's Service or Secret only if a ReferenceGrant
 //! allows it.
 
+mod addresses;
 mod attach;
 mod backend_tls;
 mod backends;
 mod certificate;
 mod class;
+mod clients;
 mod conditions;
+pub mod edits;
 mod gateway;
 mod grants;
 mod hostnames;
@@ -19,6 +22,7 @@ mod names;
 pub mod objects;
 mod outputs;
 mod problem;
+mod retired;
 mod route;
 mod status;
 #[cfg(test)]
@@ -29,7 +33,9 @@ mod workload;
 pub use self::{
     certificate::read_certificate,
     inputs::{BackendService, Inputs, ObjectMap},
+    names::requested_name,
     outputs::{BackendUse, Outputs},
+    retired::retired_statuses,
     route::Route,
     status::{class_status_update, gateway_status_update, route_status_update},
     translate::translate,

@@ -27,7 +27,7 @@ use serde_json::Value;
 use crate::{
     annotations,
     contract::{
-        GATEWAY_CONTAINER, GATEWAY_POD, INJECT_STATUS, PROXY_CONFIG, REDIRECT,
+        GATEWAY_CONTAINER, GATEWAY_POD, INJECT, INJECT_STATUS, PROXY_CONFIG, REDIRECT,
         SERVICE_DEFAULT_PORT, SERVICE_PORT, SIDECAR, SIDECAR_PROGRAM,
     },
 };
@@ -77,18 +77,33 @@ pub fn has_gateway_label(pod: &Pod) -> bool {
     status.is_some_and(|status| status == GATEWAY_POD)
 }
 
-/// Returns whether the pod has the gateway label and runs nothing but the gateway.
+/// Returns whether the pod has the gateway label and runs the gateway. Other webhooks add containers,
+/// but such a pod must opt out of injection, so that the label alone exempts no application.
 ///
 /// The image is not compared, because it differs during an upgrade and other webhooks rewrite it.
 pub fn is_gateway(pod: &Pod) -> bool {
     let Some(spec) = &pod.spec else { return false };
-    let [container] = &spec.containers[..] else { return false };
-    container.name == GATEWAY_CONTAINER
-        && matches!(container.command.as_deref(), Some([program]) if program == SIDECAR_PROGRAM)
-        && container.args.as_ref().is_none_or(Vec::is_empty)
-        && init_containers(pod).next().is_none()
+    let is_proxy = |container: &Container| {
+        container.name == GATEWAY_CONTAINER
+            && matches!(container.command.as_deref(), Some([program]) if program == SIDECAR_PROGRAM)
+            && container.args.as_ref().is_none_or(Vec::is_empty)
+    };
+    let opts_out = || annotations::boolean(pod.annotations(), INJECT) == Ok(Some(false));
+    spec.containers.iter().any(is_proxy)
+        && (spec.containers.len() + init_containers(pod).count() == 1
+            || opts_out() && !is_injected(pod))
         && spec.host_network != Some(true)
         && has_gateway_label(pod)
+}
+
+/// Returns whether the pod has the form of cert-manager's HTTP-01 solvers. Any pod can take that
+/// form, so it must gain no more than an opt-out from injection.
+pub fn is_acme_solver(pod: &Pod) -> bool {
+    let is_solver =
+        |it: &Container| it.name == "acmesolver" && tcp_ports(it).map(|(port, _)| port).eq([8089]);
+    pod.labels().get("acme.cert-manager.io/http01-solver").is_some_and(|it| it == "true")
+        && pod.name_any().starts_with("cm-acme-http-solver-")
+        && containers(pod).any(is_solver)
 }
 
 /// Returns whether the pod uses the transparent proxy. This cannot change after the pod is created.

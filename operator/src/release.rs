@@ -362,6 +362,9 @@ pub async fn set_owner_references(client: &Client, config: &Config) -> Result<()
     let [last_role, last_binding] = cluster_role(config, "cleanup");
     let mut objects = vec![webhook.clone(), last_binding.clone()];
     let mut of_last = vec![last_role];
+    if config.gateway_api.enabled {
+        of_last.extend(cluster_role(config, "cleanup-gateways"));
+    }
     objects.extend(cluster_role(config, "operator"));
     let of_servers = if config.servers.external { &mut of_last } else { &mut objects };
     of_servers.extend(cluster_role(config, "server"));

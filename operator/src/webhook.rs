@@ -5,6 +5,7 @@
 
 pub mod cert_rotation;
 pub mod certs;
+mod gateways;
 mod pods;
 mod resources;
 pub mod server;

@@ -129,6 +129,10 @@ fn invalid_values_are_rejected() {
     let own = |values: &str| format!("gatewayAPI: {{enabled: true, {values}}}");
     let consul = |values: &str| format!("apiGateway: {{managedGatewayClass: {{{values}}}}}");
     for (values, says) in [
+        (
+            own("service: {type: NodePort, loadBalancerSourceRanges: [10.0.0.0/8]}"),
+            "no effect on the type NodePort",
+        ),
         (own("minReplicas: 2"), "replicas is 1, but minReplicas is 2"),
         (own("replicas: 3, maxReplicas: 2"), "and maxReplicas is 2"),
         (own("tolerations: '[edge]'"), "gatewayAPI.tolerations has the entry \"edge\""),
@@ -162,4 +166,20 @@ fn gateway_pods_reach_the_servers_and_are_scraped() {
         spec("PodMonitor/mesh-sidecars")["selector"],
         json!({"matchExpressions": [scraped]})
     );
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn chart_gateway_with_several_replicas_has_a_budget() {
+    for (entry, expected) in [
+        ("", false),
+        ("replicas: 2", true),
+        ("autoscaled: true", true),
+        ("replicas: 2, disruptionBudget: {enabled: false}", false),
+    ] {
+        let values =
+            format!("ingressGateways: {{enabled: true, gateways: [{{name: edge, {entry}}}]}}");
+        let render = render_values(&helm(), &values).expect(&values);
+        assert_eq!(render.contains("name: lictor-gateway-lictor-edge"), expected, "{entry}");
+    }
 }

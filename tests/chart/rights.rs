@@ -8,7 +8,9 @@ use serde_yaml::Value;
 use crate::objects::{shipped, text, title};
 
 /// The operator's additional permissions with `gatewayAPI.enabled`.
-const GATEWAY_API_PERMISSIONS: [&str; 17] = [
+const GATEWAY_API_PERMISSIONS: [&str; 20] = [
+    "clusterrolebindings mesh-system:mesh-cleanup-gateways: delete patch",
+    "clusterroles mesh-system:mesh-cleanup-gateways: delete patch",
     "backendtlspolicies: list watch",
     "deployments: create delete get list patch watch",
     "gatewayclasses: create",
@@ -20,6 +22,7 @@ const GATEWAY_API_PERMISSIONS: [&str; 17] = [
     "grpcroutes/status: patch",
     "httproutes: list watch",
     "httproutes/status: patch",
+    "poddisruptionbudgets: create delete list patch watch",
     "referencegrants: list watch",
     "secrets: get list watch",
     "serviceaccounts: create delete get list patch watch",
@@ -171,6 +174,16 @@ fn cleanup_permissions_survive_uninstall() {
         "configmaps lictor-roots: delete list",
         "configmaps mesh-operator: get",
         "deployments mesh-operator: get",
+        "gatewayclasses: list",
+        "gatewayclasses/status: patch",
+        "gateways: list",
+        "gateways/status: patch",
+        "grpcroutes: list",
+        "grpcroutes/status: patch",
+        "httproutes: list",
+        "httproutes/status: patch",
+        "tcproutes: list",
+        "tcproutes/status: patch",
         "leases mesh-operator: delete",
         "mutatingwebhookconfigurations mesh-system-mesh-injector: delete",
         "namespaces mesh-system: get",

@@ -83,6 +83,8 @@ pub const K8S_CHECK_TYPE: &str = "kubernetes-readiness";
 /// Type of the checks in which the operator lists pods that the mesh does not protect. The output
 /// names the pods, and the notes give the fix. Read by `lictor doctor`.
 pub const UNPROTECTED_PODS_CHECK_TYPE: &str = "kubernetes-unprotected-pods";
+/// Type of the check in which an operator lists the Gateways and routes with a problem.
+pub const GATEWAY_STATUS_CHECK_TYPE: &str = "kubernetes-gateways";
 /// Suffix appended to a service's ID and name to form those of its sidecar. Used by agents (for
 /// `sidecar_service`), the operator and `lictor demo`.
 pub const SIDECAR_PROXY_SUFFIX: &str = "-sidecar-proxy";

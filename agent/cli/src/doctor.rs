@@ -134,7 +134,11 @@ Exit codes: 0 if nothing is broken, 1 if something is broken, 2 if a check could
 /// Returns the reason if the agent does not respond.
 async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
     let mesh = async {
-        tokio::join!(MeshBypassServices::fetch(client), NamespaceWildcards::fetch(client))
+        tokio::join!(
+            MeshBypassServices::fetch(client),
+            NamespaceWildcards::fetch(client),
+            gateways::fetch_statuses(client)
+        )
     };
     let (ready, own, leader, members, servers, roots, unapplied, mesh, critical) = tokio::join!(
         send_with_clock(client, "/v1/agent/ready"),
@@ -161,6 +165,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         unapplied,
         mesh_bypass_services: mesh.0,
         namespace_wildcards: mesh.1,
+        gateway_statuses: mesh.2,
         critical_checks: critical.unwrap_or_default(),
         traffic: no_leader(),
         empty_targets: no_leader(),

@@ -40,9 +40,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
-    feature_level::{
-        ACL_AND_CLUSTER_ID_LEVEL, GATEWAY_API_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL,
-    },
+    feature_level::{ACL_AND_CLUSTER_ID_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL},
     msgpack::{self, DecodeError},
     state::{
         State,
@@ -250,7 +248,7 @@ impl Command {
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
             Self::ObservedCalls(command) => command.feature_level(),
             Self::Replication(command) => command.feature_level(),
-            Self::GatewayRecords(_) => GATEWAY_API_LEVEL,
+            Self::GatewayRecords(changes) => gateway_record::feature_level(changes),
             Self::ConfigEntry(command) => command.feature_level(),
             Self::Intention(command) => command.feature_level(),
             Self::VirtualAddress(command) => command.feature_level(),

@@ -34,6 +34,11 @@
 {{- end }}
 {{- if $api.enabled }}
 {{- include "lictor.checkGatewayReplicas" $root }}
+{{- range $key, $types := dict "loadBalancerClass" "LoadBalancer" "loadBalancerSourceRanges" "LoadBalancer" "externalTrafficPolicy" "LoadBalancer or NodePort" }}
+{{- if and (get $api.service $key) (not (contains $api.service.type $types)) }}
+{{- include "lictor.reject" (list $root (printf "gatewayAPI.service.%s has no effect on the type %s: remove it, or set gatewayAPI.service.type to %s" $key $api.service.type $types)) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 
@@ -149,6 +154,11 @@ schema cannot check the content of a YAML string. All scalars are therefore conv
 {{- range $key, $bound := pick $api "minReplicas" "maxReplicas" }}
 {{- if $bound }}
 {{- $_ := set $config $key (int $bound) }}
+{{- end }}
+{{- end }}
+{{- range $key, $value := merge (pick $api "priorityClassName") (pick $api.service "loadBalancerClass" "externalTrafficPolicy" "loadBalancerSourceRanges") }}
+{{- if $value }}
+{{- $_ := set $config $key $value }}
 {{- end }}
 {{- end }}
 {{- toJson $config }}

@@ -154,7 +154,7 @@ lictor's prefix, so they also work with connectInject.consulAnnotations=false. *
 {{- define "lictor.gatewayPodAnnotations" -}}
 {{- $values := (index . 0).Values }}
 {{- $gateway := index . 1 }}
-{{- $own := dict "lictor.dev/gateway-kind" $gateway.kind "lictor.dev/gateway-consul-service-name" $gateway.serviceName }}
+{{- $own := dict "lictor.dev/connect-inject" "false" "lictor.dev/gateway-kind" $gateway.kind "lictor.dev/gateway-consul-service-name" $gateway.serviceName }}
 {{- with $gateway.containerPort }}
 {{- $_ := set $own "lictor.dev/mesh-gateway-container-port" (int . | toString) }}
 {{- end }}

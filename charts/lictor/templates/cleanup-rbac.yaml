@@ -114,3 +114,28 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $cluster }}-
 subjects:
   - {{ $subject }}
 {{- end }}
+{{- if .Values.gatewayAPI.enabled }}
+---
+# Permissions to record in the Gateway API's statuses that their controller has stopped. Helm also keeps these objects
+# when gatewayAPI.enabled is turned off later.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $cluster }}-gateways
+  labels: {{- $labels | nindent 4 }}
+  annotations: {helm.sh/resource-policy: keep}
+rules:
+  {{- $kinds := list "gatewayclasses" "gateways" "httproutes" "grpcroutes" "tcproutes" }}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join ", " $kinds }}], verbs: [list]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join "/status, " $kinds }}/status], verbs: [patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $cluster }}-gateways
+  labels: {{- $labels | nindent 4 }}
+  annotations: {helm.sh/resource-policy: keep}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "{{ $cluster }}-gateways"}
+subjects:
+  - {{ $subject }}
+{{- end }}

@@ -12,6 +12,20 @@ operator finds a gateway's Service by the name of its ServiceAccount. */}}
 {{- $grace = int . }}
 {{- $drain = max 0 (sub $grace 6) }}
 {{- end }}
+{{- if and (or .autoscaled (gt (int .replicas) 1)) (ne (toString (.disruptionBudget).enabled) "false") }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: lictor-gateway-{{ $name }}
+  namespace: {{ $.Release.Namespace }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {{- $selector | nindent 6 }}
+{{- end }}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -54,7 +68,9 @@ metadata:
   namespace: {{ $.Release.Namespace }}
   labels: {{- $labels | nindent 4 }}
 spec:
+  {{- if not .autoscaled }}
   replicas: {{ int .replicas }}
+  {{- end }}
   {{- if .hostPort }}
   # An additional pod may find no node where the host port is free.
   strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
@@ -84,6 +100,7 @@ spec:
       terminationGracePeriodSeconds: {{ $grace }}
       {{- $spread := include "lictor.spread" (list $ .kind "kubernetes.io/hostname") | fromYamlArray }}
       {{- $_ := set (first $spread) "labelSelector" (dict "matchLabels" (fromYaml $selector)) }}
+      {{- $_ := set (first $spread) "matchLabelKeys" (list "pod-template-hash") }}
       {{- include "lictor.scheduling" (list $ .path . (dict "topologySpreadConstraints" (toYaml $spread))) | trim | nindent 6 }}
       containers:
         - name: lictor-gateway

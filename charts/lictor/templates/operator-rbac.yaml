@@ -2,7 +2,7 @@
 {{- $name := printf "%s-operator" $fullname }}
 {{- $cluster := printf "%s:%s" .Release.Namespace $name }}
 {{- $roles := list }}
-{{- range list "operator" "server" "cleanup" }}
+{{- range compact (list "operator" "server" "cleanup" (and .Values.gatewayAPI.enabled "cleanup-gateways")) }}
 {{- $roles = append $roles (printf "%s:%s-%s" $.Release.Namespace $fullname .) }}
 {{- end }}
 {{- $subject := printf "{kind: ServiceAccount, name: %s, namespace: %s}" $name .Release.Namespace }}
@@ -63,6 +63,7 @@ rules:
   # Manage each Gateway's workload in the Gateway's namespace.
   - {apiGroups: [apps], resources: [deployments], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [""], resources: [services, serviceaccounts], verbs: [get, list, watch, create, patch, delete]}
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list, watch, create, patch, delete]}
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

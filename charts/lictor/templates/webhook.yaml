@@ -78,6 +78,20 @@ webhooks:
       - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
       - {apiGroups: [batch], apiVersions: [v1], resources: [cronjobs, jobs], operations: [CREATE, UPDATE], scope: Namespaced}
       {{- end }}
+    {{- if .Values.gatewayAPI.enabled }}
+      # Rejects the edits that would stop a serving Gateway.
+      - apiGroups: [gateway.networking.k8s.io]
+        apiVersions: ["*"]
+        resources: [gatewayclasses, gateways, grpcroutes, httproutes, tcproutes]
+        operations: [UPDATE]
+        scope: "*"
+      - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [UPDATE], scope: Namespaced}
+    matchConditions:
+      - name: only-services-of-gateways
+        expression: >-
+          request.resource.resource != 'services'
+          || has(oldObject.metadata.annotations) && 'lictor.dev/gateway' in oldObject.metadata.annotations
+    {{- end }}
     matchPolicy: Equivalent
     reinvocationPolicy: Never
     sideEffects: None

@@ -16,13 +16,16 @@ pub struct GatewayApi {
     pub class_names: Vec<String>,
     /// Number of pods of a new Gateway.
     pub replicas: u16,
-    /// The range within which an autoscaler or a user may scale a Gateway. Each bound defaults to
-    /// `replicas`.
+    /// The range within which an autoscaler or a user may scale a Gateway.
     pub min_replicas: Option<u16>,
     pub max_replicas: Option<u16>,
     /// `requests` and `limits`, by resource name.
     pub resources: BTreeMap<String, BTreeMap<String, Value>>,
     pub service_type: ServiceType,
+    pub load_balancer_class: Option<String>,
+    pub external_traffic_policy: Option<String>,
+    pub load_balancer_source_ranges: Vec<String>,
+    pub priority_class_name: Option<String>,
     pub service_annotations: BTreeMap<String, String>,
     /// The annotations that are copied from a Gateway to its Service.
     pub copied_annotations: Vec<String>,
@@ -50,6 +53,10 @@ impl Default for GatewayApi {
             max_replicas: None,
             resources: BTreeMap::new(),
             service_type: ServiceType::default(),
+            load_balancer_class: None,
+            external_traffic_policy: None,
+            load_balancer_source_ranges: Vec::new(),
+            priority_class_name: None,
             service_annotations: BTreeMap::new(),
             copied_annotations: Vec::new(),
             node_selector: BTreeMap::new(),

@@ -8,6 +8,8 @@
 //! workloads  runs a Deployment, Service and ServiceAccount for each Gateway
 //! statuses   writes the statuses
 //! denials    publishes Events about backends that deny their gateway
+//! report     lists the objects with a problem for `lictor doctor`
+//! retire     corrects the statuses after the feature is turned off or uninstalled
 //! ```
 //!
 //! INVARIANTS: nothing is written or removed before every kind has been listed. A backend's
@@ -17,6 +19,8 @@
 mod denials;
 mod discovery;
 mod records;
+mod report;
+mod retire;
 mod secrets;
 mod statuses;
 mod view;
@@ -30,8 +34,8 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-pub use self::records::clear;
 use self::{records::RecordWriter, secrets::Certificates, view::SharedView};
+pub use self::{records::clear, retire::retire_statuses};
 use super::{LastError, backoff, count_failure, routes::RouteControllerHandle};
 use crate::{
     context::Context,
@@ -62,7 +66,7 @@ enum PassError {
     Secret(#[from] kube::Error),
 }
 
-/// Starts the controller. If the Gateway API is disabled, only removes the stored records.
+/// Starts the controller. If the Gateway API is disabled, only cleans up after an earlier use.
 pub(super) fn start<S: Servers>(
     tasks: &Tasks,
     context: &Arc<Context<S>>,
@@ -78,6 +82,17 @@ pub(super) fn start<S: Servers>(
             }
             context.rebuild.wait_for(Stage::Gateways).await;
             context.rebuild.begin_pass(&[Stage::Gateways]).complete();
+            let no_problems = report::operations(&context.config.cluster, &Outputs::default());
+            while context.servers.transact(&no_problems).await.is_err() {
+                sleep(backoff.next_pause()).await;
+            }
+            // The operator has the permissions only if the feature was on before.
+            while let Err(error) = retire_statuses(&context.client).await
+                && !matches!(&error, kube::Error::Api(status) if status.code == 403)
+            {
+                tracing::warn!(%error, "failed to update the statuses of the Gateway API's objects");
+                sleep(backoff.next_pause()).await;
+            }
             std::future::pending().await
         });
         return;
@@ -89,6 +104,8 @@ pub(super) fn start<S: Servers>(
     let (published, outputs) = watch::channel(None);
     let write = statuses::run(context.client.clone(), Arc::clone(&view), outputs.clone());
     tasks.spawn_until_shutdown("controllers.gateways.statuses", write);
+    let report = report::run(Arc::clone(&context), outputs.clone());
+    tasks.spawn_until_shutdown("controllers.gateways.report", report);
     let report = denials::run(Arc::clone(&context), Arc::clone(&routes), outputs);
     tasks.spawn_until_shutdown("controllers.gateways.denials", report);
 
@@ -104,7 +121,6 @@ pub(super) fn start<S: Servers>(
             backends: BTreeSet::new(),
             server_problem: None,
             workloads,
-            knows_workloads: false,
             wanted_workloads,
             published,
         };
@@ -122,8 +138,6 @@ struct Controller<'a, S> {
     backends: BTreeSet<Key>,
     server_problem: Option<&'static str>,
     workloads: watch::Receiver<Workloads<WorkloadState>>,
-    /// Whether the last translation had the states of the workloads.
-    knows_workloads: bool,
     wanted_workloads: watch::Sender<Workloads<WorkloadSpec>>,
     published: watch::Sender<Published>,
 }
@@ -134,6 +148,14 @@ impl<S: Servers> Controller<'_, S> {
             self.view.changed.notified().await;
         }
         let (mut backoff, mut last_error) = (backoff(), LastError::default());
+        // The records have the names of the existing workloads.
+        let wanted = self.translate().workloads;
+        self.wanted_workloads.send_replace(Some(wanted));
+        if self.workloads.wait_for(Option::is_some).await.is_err() {
+            // The stopped task reports its own failure.
+            return std::future::pending().await;
+        }
+        let mut feature_level = self.context.feature_level.subscribe();
         loop {
             let started = Instant::now();
             let pass = self.context.rebuild.begin_pass(&[Stage::Gateways]);
@@ -156,6 +178,7 @@ impl<S: Servers> Controller<'_, S> {
             tokio::select! {
                 () = self.view.changed.notified() => {}
                 Ok(()) = self.workloads.changed() => {}
+                Ok(()) = feature_level.changed() => {}
                 () = pass.next_turn() => {}
                 () = sleep_until(self.writer.next_reload_time()) => {}
             }
@@ -201,7 +224,6 @@ impl<S: Servers> Controller<'_, S> {
     fn translate(&mut self) -> Outputs {
         let no_workloads = ObjectMap::new();
         let workloads = self.workloads.borrow_and_update();
-        self.knows_workloads = workloads.is_some();
         let reserved_ports = reserved_ports(&self.context.config);
         let view = self.view.lock();
         translate(Inputs {
@@ -218,14 +240,12 @@ impl<S: Servers> Controller<'_, S> {
             certificates: &self.certificates.contents,
             workloads: workloads.as_ref().unwrap_or(&no_workloads),
             server_problem: self.server_problem,
+            feature_level: *self.context.feature_level.borrow(),
             reserved_ports: &reserved_ports,
         })
     }
 
-    /// A new leader must not report working Gateways as pending before it has seen their workloads.
     fn publish(&self, outputs: Outputs) {
-        if self.knows_workloads {
-            self.published.send_replace(Some(Arc::new(outputs)));
-        }
+        self.published.send_replace(Some(Arc::new(outputs)));
     }
 }

@@ -29,10 +29,9 @@ use self::{
     eviction::Evictor,
     gap::{Gap, UnprotectedPod},
     namespaces::Namespaces,
-    report::Reporter,
     search::Search,
 };
-use super::{MAX_RETRY_INTERVAL, count_failure};
+use super::{MAX_RETRY_INTERVAL, count_failure, reporter::Reporter};
 use crate::{
     config::Config,
     context::Context,
@@ -105,7 +104,10 @@ async fn run<S: Servers>(
         let pods = relevant_pods(&search, &injected, &namespaces);
         let missed = pods.values().filter(|pod| matches!(pod.gap, Gap::NoSidecar { .. })).count();
         gauge!(UNINJECTED_PODS).set(u32::try_from(missed).unwrap_or(u32::MAX));
-        let is_reported = succeeded(reporter.write(&context, &pods).await, "list unprotected pods");
+        let is_reported = succeeded(
+            reporter.write(&context, report::operations(&context.config.cluster, &pods)).await,
+            "list unprotected pods",
+        );
         let mut due = next_search;
         if !(is_recorded && is_reported) {
             due = due.min(Instant::now() + MAX_RETRY_INTERVAL);

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
 
 use lictor_api::{
     error::chain,
-    types::rebuild::{LastCompleteState, RebuildState, StatePosition},
+    types::rebuild::{LastCompleteState, RebuildState, RebuildStatus, StatePosition},
 };
 use lictor_runtime::Tasks;
 use tokio::{
@@ -103,10 +103,18 @@ impl Monitor<'_> {
         }
     }
 
+    async fn read_status(&self) -> Result<RebuildStatus, ServersError> {
+        let status = self.servers.rebuild_status().await?;
+        self.context
+            .feature_level
+            .send_if_modified(|it| mem::replace(it, status.feature_level) != *it);
+        Ok(status)
+    }
+
     /// Starts a rebuild if necessary. Returns the servers' position.
     async fn prepare(&self) -> Result<Option<StatePosition>, ServersError> {
         let Context { config, rebuild, .. } = self.context;
-        let status = self.servers.rebuild_status().await?;
+        let status = self.read_status().await?;
         let Some(position) = status.position else { return Ok(None) };
         let saved = self.checkpoint.borrow().clone();
         let is_replaced = saved.state.position.as_ref().is_some_and(|it| !position.continues(it));
@@ -140,7 +148,7 @@ impl Monitor<'_> {
         last = last.or_else(|| self.checkpoint.borrow().state.position.clone());
         loop {
             sleep(POLL_INTERVAL).await;
-            let Ok(status) = self.servers.rebuild_status().await else { continue };
+            let Ok(status) = self.read_status().await else { continue };
             let positions = status.position.as_ref().zip(last.as_ref());
             // A starting server can ask for a rebuild, because its checkpoint can differ from this one.
             let own = status.clusters.get(&self.context.config.cluster);

@@ -52,6 +52,11 @@ pub(super) fn attach_routes<'a>(
             }
             continue;
         }
+        for parent in &parents {
+            let mut backends = route.rules.iter().flat_map(|it| it.backends.iter().flatten());
+            let gateway = &mut gateways[parent.gateway];
+            gateway.has_name_of_backend |= backends.any(|it| it.service == gateway.name);
+        }
         let (mut record, unresolved) =
             resolve_backends(route, inputs.services, grants, &tls_backends);
         if !record.rules.is_empty() {

@@ -10,8 +10,10 @@ pub(super) const OVERLAPPING_TLS: &str = "OverlappingTLSConfig";
 pub(super) const PARTIALLY_INVALID: &str = "PartiallyInvalid";
 pub(super) const PROGRAMMED: &str = "Programmed";
 pub(super) const RESOLVED_REFS: &str = "ResolvedRefs";
-/// Names an unsupported field that can only add listeners or parents, and so is safe to skip.
+/// Names an unsupported field that restricts no access, and so is safe to skip.
 pub(super) const UNSUPPORTED_FIELD: &str = "lictor.dev/UnsupportedField";
+/// Names the objects of a Gateway. False if their pods serve, but cannot be updated or scaled.
+pub(super) const WORKLOAD: &str = "lictor.dev/Workload";
 
 /// Far below the CRDs' limit, because one object can have hundreds of conditions.
 const MAX_MESSAGE_BYTES: usize = 2 << 10;
@@ -31,7 +33,9 @@ impl Conditions {
     pub(super) fn report(&mut self, kind: &str, problem: Option<&Problem>, success: &str) {
         match problem {
             Some(problem) => self.push(kind, "False", problem.reason, &problem.message),
-            None => self.push(kind, "True", kind, success),
+            None => {
+                self.push(kind, "True", if kind == WORKLOAD { "Created" } else { kind }, success)
+            }
         }
     }
 

@@ -1,27 +1,28 @@
 //! A Gateway of this controller: its record, its workload and its status.
 
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
-use lictor_api::types::gateway_api::{GatewayRecord, ObjectName, Record, RecordKey, RecordKind};
+use kube::ResourceExt as _;
+use lictor_api::types::gateway_api::{
+    CLIENTS_LEVEL, ClientsRecord, GatewayRecord, ObjectName, Record, RecordKey, RecordKind,
+};
 use lictor_validation::quote;
 
 use super::{
+    addresses::{check_assigned, check_supported, requested_ip, status_address},
     class::check_class,
-    conditions::{ACCEPTED, Conditions, PROGRAMMED, UNSUPPORTED_FIELD},
+    clients::read_clients,
+    conditions::{ACCEPTED, Conditions, PROGRAMMED, UNSUPPORTED_FIELD, WORKLOAD},
     grants::Grants,
     inputs::Inputs,
     listener::{Certificates, Listener},
-    names::{object_name, workload_name},
-    objects::{Address, Gateway, GatewayClass, GatewaySpec, GatewayStatus, StatusAddress},
+    names::{fallback_names, object_name, requested_name, workload_name},
+    objects::{Gateway, GatewayClass, GatewayStatus, StatusAddress},
     outputs::Outputs,
     problem::{Problem, check_fields},
     workload::{WorkloadProblem, WorkloadSpec, WorkloadState},
 };
-use crate::annotations::table::ignored_gateway_annotation;
-
-const MAX_ADDRESSES: usize = 16;
-const IP_ADDRESS: &str = "IPAddress";
-const HOSTNAME: &str = "Hostname";
+use crate::{annotations::table::ignored_gateway_annotation, contract::GATEWAY_WORKLOAD_NAME};
 
 pub(super) struct ManagedGateway<'a> {
     /// The namespace and name of the Gateway.
@@ -29,6 +30,10 @@ pub(super) struct ManagedGateway<'a> {
     object: &'a Gateway,
     /// The name of the record and of the workload.
     pub(super) name: ObjectName,
+    /// Whether an attached route expects an application's Service with that name.
+    pub(super) has_name_of_backend: bool,
+    clients: ClientsRecord,
+    clients_problem: Option<Problem>,
     pub(super) listeners: Vec<Listener<'a>>,
     certificates: Certificates<'a>,
     /// A rejected Gateway has no record, and its workload has no ports.
@@ -52,22 +57,47 @@ impl<'a> ManagedGateway<'a> {
                 Listener::new(it, (namespace, spec), inputs.reserved_ports, &mut certificates)
             })
             .collect();
-        let mut rejection = check_gateway(object, class).err();
+        let existing = inputs.workloads.get(key).and_then(|it| it.name.clone());
+        let mut rejection = check_state(object, class).and_then(|()| check_gateway(object)).err();
+        if rejection.is_none() && existing.is_none() {
+            rejection = spec.addresses.iter().try_for_each(check_supported).err();
+        }
         if rejection.is_none() && listeners.iter().all(|it| it.rejection.is_some()) {
             rejection = Some(describe_rejected(&listeners));
         }
-        let name = object_name(namespace, &workload_name(&key.1));
-        Self { key, object, name, listeners, certificates, rejection, route_bytes: 0 }
+        let (mut clients, mut clients_problem) =
+            read_clients(object.annotations()).unwrap_or_default();
+        if clients != ClientsRecord::default() && inputs.feature_level < CLIENTS_LEVEL {
+            let message = "trusted hops and the PROXY protocol need newer lictor servers: upgrade all of them";
+            clients_problem = Some(Problem::new("Invalid", message));
+            rejection = rejection.or(clients_problem.clone().filter(|_| clients.proxy_protocol));
+            clients = ClientsRecord::default();
+        }
+        let name = existing.or_else(|| requested_name(object.annotations()).ok()?);
+        let name = object_name(namespace, &name.unwrap_or_else(|| workload_name(&key.1)));
+        Self {
+            key,
+            object,
+            name,
+            has_name_of_backend: false,
+            clients,
+            clients_problem,
+            listeners,
+            certificates,
+            rejection,
+            route_bytes: 0,
+        }
     }
 
     /// Adds the Gateway's outputs. All routes must have attached.
     pub(super) fn finish(self, inputs: Inputs<'_>, outputs: &mut Outputs) {
         outputs.gateway_statuses.insert(self.key.clone(), self.status(inputs));
         outputs.secrets.extend(self.certificates.permitted.iter().cloned());
+        let workload = self.workload_without_ports();
         if self.rejection.is_some() {
             // A mistake in the Gateway must not release the address of its load balancer.
             if self.object.metadata.deletion_timestamp.is_none() {
-                outputs.workloads.insert(self.key.clone(), WorkloadSpec::default());
+                outputs.workloads.insert(self.key.clone(), workload);
             }
             return;
         }
@@ -78,28 +108,43 @@ impl<'a> ManagedGateway<'a> {
         // its hosts do not reach a broader listener that lacks those settings.
         let records = self.listeners.into_iter().filter_map(|it| it.record);
         let listeners = records.filter(|record| ports.contains(&record.port)).collect();
-        let metadata = &self.object.metadata;
-        let infrastructure = &self.object.spec.infrastructure;
-        let workload = WorkloadSpec {
-            name: self.name.name.clone(),
-            gateway_uid: metadata.uid.clone().unwrap_or_default(),
-            api_version: self.object.served_version(),
-            gateway_annotations: metadata.annotations.clone().unwrap_or_default(),
-            labels: infrastructure.labels.clone(),
-            annotations: infrastructure.annotations.clone(),
-            ports: ports.into_iter().collect(),
-        };
+        let workload = WorkloadSpec { ports: ports.into_iter().collect(), ..workload };
         outputs.workloads.insert(self.key.clone(), workload);
         let key = RecordKey { kind: RecordKind::Gateway, name: self.name };
-        outputs.records.insert(key, Arc::new(Record::Gateway(GatewayRecord { listeners })));
+        outputs.records.insert(
+            key,
+            Arc::new(Record::Gateway(GatewayRecord { listeners, clients: self.clients })),
+        );
         for (name, record) in self.certificates.used {
             outputs.records.insert(RecordKey { kind: RecordKind::Secret, name }, record);
         }
     }
 
+    fn workload_without_ports(&self) -> WorkloadSpec {
+        let (Gateway { metadata, spec, .. }, (namespace, name)) = (self.object, self.key);
+        let requested = requested_name(self.object.annotations()).ok().flatten();
+        WorkloadSpec {
+            fallback_names: if requested.is_some() {
+                Vec::new()
+            } else {
+                fallback_names(namespace, name)
+            },
+            is_name_reserved: requested.is_none()
+                && (self.has_name_of_backend || name == "default"),
+            name: requested.unwrap_or_else(|| workload_name(name)),
+            addresses: spec.addresses.iter().filter_map(requested_ip).collect(),
+            gateway_uid: metadata.uid.clone().unwrap_or_default(),
+            api_version: self.object.served_version(),
+            gateway_annotations: self.object.annotations().clone(),
+            labels: spec.infrastructure.labels.clone(),
+            annotations: spec.infrastructure.annotations.clone(),
+            ports: Vec::new(),
+        }
+    }
+
     fn status(&self, inputs: Inputs<'_>) -> GatewayStatus {
         let workload = inputs.workloads.get(self.key).filter(|_| self.rejection.is_none());
-        let values = workload.into_iter().flat_map(|it| &it.addresses).take(MAX_ADDRESSES);
+        let values = workload.into_iter().flat_map(|it| &it.addresses);
         let addresses: Vec<StatusAddress> = values.map(|value| status_address(value)).collect();
         let unprogrammed = self.check_programmed(inputs.server_problem, workload, &addresses).err();
         let generation = self.object.metadata.generation;
@@ -110,13 +155,29 @@ impl<'a> ManagedGateway<'a> {
             conditions.report(ACCEPTED, self.rejection.as_ref(), "the Gateway is accepted");
         }
         conditions.report(PROGRAMMED, unprogrammed.as_ref(), "the Gateway is ready");
-        let annotations = self.object.metadata.annotations.as_ref();
-        let ignored = annotations.and_then(ignored_gateway_annotation).map(Problem::unsupported);
-        let skipped = check_skipped_fields(&self.object.spec).err().or(ignored);
-        conditions.warn(UNSUPPORTED_FIELD, skipped.as_ref());
+        let skipped = check_skipped_fields(self.object).and_then(|()| self.check_name());
+        conditions.warn(UNSUPPORTED_FIELD, skipped.err().as_ref());
+        if let Some(WorkloadState { name: Some(name), rollout_problem, .. }) = workload {
+            let problem = rollout_problem.as_ref().map(|it| Problem::new("RolloutFailed", it));
+            let message = format!(
+                "the Deployment, the Service and the source in intentions have the name {name}"
+            );
+            conditions.report(WORKLOAD, problem.as_ref(), &message);
+        }
         let listeners =
             self.listeners.iter().map(|it| it.status(generation, unprogrammed.as_ref()));
         GatewayStatus { addresses, conditions: conditions.list, listeners: listeners.collect() }
+    }
+
+    fn check_name(&self) -> Result<(), Problem> {
+        match requested_name(self.object.annotations()) {
+            Ok(Some(name)) if name != self.name.name => Err(Problem::unsupported(format!(
+                "annotation {GATEWAY_WORKLOAD_NAME} cannot rename the existing workload {}: recreate \
+                 the Gateway, or remove the annotation",
+                quote(&self.name.name)
+            ))),
+            _ => Ok(()),
+        }
     }
 
     fn check_programmed(
@@ -125,8 +186,8 @@ impl<'a> ManagedGateway<'a> {
         workload: Option<&WorkloadState>,
         addresses: &[StatusAddress],
     ) -> Result<(), Problem> {
-        if let Some(rejection) = &self.rejection {
-            return Err(rejection.clone().with_reason("Invalid"));
+        if let Some(problem) = self.rejection.as_ref().or(self.clients_problem.as_ref()) {
+            return Err(problem.clone().with_reason("Invalid"));
         }
         if !self.listeners.iter().any(Listener::can_serve) {
             let message = "no listener has a usable certificate: see the listeners' conditions";
@@ -147,28 +208,25 @@ impl<'a> ManagedGateway<'a> {
             };
             return Err(Problem::new(reason, message.as_str()));
         }
-        let mut wanted = self.object.spec.addresses.iter().map(address_type);
-        match wanted.find(|wanted| addresses.iter().all(|it| it.r#type != *wanted)) {
-            Some(missing) => Err(Problem::new(
-                "AddressNotAssigned",
-                format!("the Service has no address of the type {missing}: remove spec.addresses"),
-            )),
-            None => Ok(()),
-        }
+        self.object.spec.addresses.iter().try_for_each(|it| check_assigned(it, addresses))
     }
 }
 
-fn check_gateway(gateway: &Gateway, class: &GatewayClass) -> Result<(), Problem> {
-    let spec = &gateway.spec;
+fn check_state(gateway: &Gateway, class: &GatewayClass) -> Result<(), Problem> {
     // A foreground deletion would never end if the workload were created again.
     if gateway.metadata.deletion_timestamp.is_some() {
         return Err(Problem::new("Invalid", "the Gateway is being deleted"));
     }
     check_class(class).map_err(|problem| {
-        let class = quote(&spec.gateway_class_name);
+        let class = quote(&gateway.spec.gateway_class_name);
         let message = format!("the GatewayClass {class} is not accepted: {}", problem.message);
         Problem::new("InvalidParameters", message)
-    })?;
+    })
+}
+
+/// Fails if the Gateway's own settings, apart from its listeners, keep it from serving.
+pub(super) fn check_gateway(gateway: &Gateway) -> Result<(), Problem> {
+    let spec = &gateway.spec;
     if spec.infrastructure.parameters_ref.is_some() {
         return Err(Problem::new(
             "InvalidParameters",
@@ -176,33 +234,16 @@ fn check_gateway(gateway: &Gateway, class: &GatewayClass) -> Result<(), Problem>
              such as lictor.dev/gateway-replicas",
         ));
     }
-    spec.addresses
-        .iter()
-        .try_for_each(check_address)
-        .map_err(|it| it.with_reason("UnsupportedAddress"))?;
+    read_clients(gateway.annotations())?;
     check_fields("spec", &spec.unknown)
         .and_then(|()| check_fields("spec.infrastructure", &spec.infrastructure.unknown))
         .and_then(|()| check_fields("spec.tls", &spec.tls.unknown))
-        .and_then(|()| check_fields("spec.tls.backend", &spec.tls.backend))
         .map_err(|it| it.with_reason("Invalid"))
 }
 
-fn check_address(address: &Address) -> Result<(), Problem> {
-    if !address.value.is_empty() {
-        return Err(Problem::unsupported(format!(
-            "spec.addresses cannot request {}: remove the value, and configure the load balancer \
-             with spec.infrastructure.annotations",
-            quote(&address.value)
-        )));
-    }
-    match address_type(address) {
-        IP_ADDRESS | HOSTNAME => check_fields("spec.addresses", &address.unknown),
-        other => Err(Problem::keyword("the address type", other, "IPAddress or Hostname")),
-    }
-}
-
-/// Checks the fields that only add listeners or routes. The Gateway serves without them.
-fn check_skipped_fields(spec: &GatewaySpec) -> Result<(), Problem> {
+/// Checks the fields that restrict no access. The Gateway serves without them.
+pub(super) fn check_skipped_fields(gateway: &Gateway) -> Result<(), Problem> {
+    let spec = &gateway.spec;
     let is_set = |value: Option<&str>| value.is_some_and(|value| value != "None");
     if is_set(spec.allowed_listeners.namespaces.from.as_deref()) {
         return Err(Problem::unsupported(
@@ -215,7 +256,11 @@ fn check_skipped_fields(spec: &GatewaySpec) -> Result<(), Problem> {
             "spec.defaultScope is not supported: name this Gateway in each route's parentRefs",
         ));
     }
-    check_fields("spec.allowedListeners", &spec.allowed_listeners.unknown)
+    check_fields("spec.allowedListeners", &spec.allowed_listeners.unknown)?;
+    // It applies only to backends with a BackendTLSPolicy, which get no requests.
+    check_fields("spec.tls.backend", &spec.tls.backend)?;
+    ignored_gateway_annotation(gateway.annotations())
+        .map_or(Ok(()), |it| Err(Problem::unsupported(it)))
 }
 
 fn describe_rejected(listeners: &[Listener<'_>]) -> Problem {
@@ -224,13 +269,4 @@ fn describe_rejected(listeners: &[Listener<'_>]) -> Problem {
         Some(format!("the listener {} is rejected: {message}", quote(&listener.spec.name)))
     });
     Problem::new("ListenersNotValid", rejected.collect::<Vec<_>>().join("; "))
-}
-
-fn address_type(address: &Address) -> &str {
-    address.r#type.as_deref().unwrap_or(IP_ADDRESS)
-}
-
-fn status_address(value: &str) -> StatusAddress {
-    let kind = if value.parse::<IpAddr>().is_ok() { IP_ADDRESS } else { HOSTNAME };
-    StatusAddress { r#type: kind.to_owned(), value: value.to_owned() }
 }

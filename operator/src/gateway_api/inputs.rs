@@ -37,6 +37,8 @@ pub struct Inputs<'a> {
     pub workloads: &'a ObjectMap<WorkloadState>,
     /// The reason why the servers cannot store records. No Gateway is programmed then.
     pub server_problem: Option<&'a str>,
+    /// The servers' feature level.
+    pub feature_level: u32,
     /// The ports that a gateway's pod needs for itself.
     pub reserved_ports: &'a [u16],
 }

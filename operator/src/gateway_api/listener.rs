@@ -35,6 +35,17 @@ pub(super) struct Listener<'a> {
     pub(super) tcp_route: Option<&'a RecordKey>,
 }
 
+/// Fails if the listener is rejected.
+pub(super) fn check_listener(
+    spec: &ListenerSpec,
+    gateway: &GatewaySpec,
+    reserved_ports: &[u16],
+) -> Result<(), Problem> {
+    check_binding(spec, reserved_ports)?;
+    find_conflict(spec, &gateway.listeners).map_or(Ok(()), Err)?;
+    check_settings(spec, &gateway.tls.frontend)
+}
+
 impl<'a> Listener<'a> {
     pub(super) fn new(
         spec: &'a ListenerSpec,
@@ -43,12 +54,8 @@ impl<'a> Listener<'a> {
         certificates: &mut Certificates<'_>,
     ) -> Self {
         let conflict = find_conflict(spec, &gateway.listeners);
-        let binding = check_binding(spec, reserved_ports)
-            .and_then(|binding| conflict.clone().map_or(Ok(binding), Err));
-        let rejection = match &binding {
-            Ok(_) => check_settings(spec, &gateway.tls.frontend).err(),
-            Err(problem) => Some(problem.clone()),
-        };
+        let binding = check_binding(spec, reserved_ports).ok().filter(|_| conflict.is_none());
+        let rejection = check_listener(spec, gateway, reserved_ports).err();
         let protocol = parse_protocol(spec);
         let (names, of_certificates) = if protocol == Some(ListenerProtocol::Https) {
             let references = spec.tls.as_ref().map(|tls| tls.certificate_refs.as_slice());
@@ -57,7 +64,7 @@ impl<'a> Listener<'a> {
             (Vec::new(), None)
         };
         let (filter, of_filter) = RouteFilter::new(&spec.allowed_routes, protocol, namespace);
-        let record = binding.ok().map(|(port, protocol)| ListenerRecord {
+        let record = binding.map(|(port, protocol)| ListenerRecord {
             name: spec.name.clone(),
             port,
             protocol,

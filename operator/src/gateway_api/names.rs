@@ -4,6 +4,11 @@ use lictor_api::{names::prefix, types::gateway_api::ObjectName};
 use lictor_rules::stable_hash;
 use lictor_validation::quote;
 
+use crate::{
+    annotations::{self, InvalidValue, Pairs},
+    contract::GATEWAY_WORKLOAD_NAME,
+};
+
 const MAX_SERVICE_NAME_BYTES: usize = 63;
 /// A proxy truncates longer route names in its traffic reports.
 const MAX_LABEL_BYTES: usize = 128;
@@ -27,6 +32,21 @@ pub(super) fn workload_name(gateway: &str) -> String {
         return sanitized;
     }
     with_hash(&sanitized, gateway, MAX_SERVICE_NAME_BYTES)
+}
+
+/// Returns the names for a Gateway whose own name belongs to an application, in order.
+pub(super) fn fallback_names(namespace: &str, gateway: &str) -> Vec<String> {
+    let first = workload_name(&format!("{gateway}-gateway"));
+    let second = with_hash(&first, &format!("{namespace}/{gateway}"), MAX_SERVICE_NAME_BYTES);
+    vec![first, second]
+}
+
+/// Returns the workload name in a Gateway's annotations.
+pub fn requested_name(pairs: &Pairs) -> Result<Option<String>, InvalidValue> {
+    let is_valid =
+        |text: &str| workload_name(text) == text && !text.ends_with('-') && text != "default";
+    let read = |text: &str| is_valid(text).then(|| text.to_owned());
+    annotations::parse(pairs, GATEWAY_WORKLOAD_NAME, "a Service name other than default", read)
 }
 
 /// Returns `NAME.NAMESPACE/RULE`. `rule` is the rule's name or position.

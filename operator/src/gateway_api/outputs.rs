@@ -9,8 +9,9 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use lictor_api::types::gateway_api::{ObjectName, Record, RecordKey};
 
 use super::{
+    conditions::{PARTIALLY_INVALID, UNSUPPORTED_FIELD},
     inputs::ObjectMap,
-    objects::{GatewayClassStatus, GatewayStatus, RouteParentStatus},
+    objects::{Condition, GatewayClassStatus, GatewayStatus, RouteParentStatus},
     workload::WorkloadSpec,
 };
 
@@ -29,6 +30,26 @@ pub struct Outputs {
     pub route_statuses: BTreeMap<RecordKey, Vec<RouteParentStatus>>,
     /// One for each route record.
     pub backend_uses: Vec<BackendUse>,
+}
+
+impl Outputs {
+    /// Returns `KIND NAMESPACE/NAME (REASON)` for each Gateway and route with a problem.
+    pub fn unhealthy_objects(&self) -> impl Iterator<Item = String> {
+        let is_problem = |it: &&Condition| {
+            it.status == "False"
+                || [PARTIALLY_INVALID, UNSUPPORTED_FIELD].contains(&it.r#type.as_str())
+        };
+        let gateways =
+            self.gateway_statuses.iter().filter_map(move |((namespace, name), status)| {
+                let of_listeners = status.listeners.iter().flat_map(|it| &it.conditions);
+                let first = status.conditions.iter().chain(of_listeners).find(is_problem)?;
+                Some(format!("Gateway {namespace}/{name} ({})", first.reason))
+            });
+        gateways.chain(self.route_statuses.iter().filter_map(move |(key, parents)| {
+            let first = parents.iter().flat_map(|it| &it.conditions).find(is_problem)?;
+            Some(format!("{key} ({})", first.reason))
+        }))
+    }
 }
 
 /// The Services to which a route lets gateways forward.

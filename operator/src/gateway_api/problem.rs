@@ -10,15 +10,21 @@ pub(crate) struct Problem {
     pub(crate) reason: &'static str,
     /// Names the value and the fix.
     pub(crate) message: String,
+    /// Whether the cause is an unsupported setting that could restrict access.
+    pub(crate) may_restrict: bool,
 }
 
 impl Problem {
     pub(crate) fn new(reason: &'static str, message: impl Into<String>) -> Self {
-        Self { reason, message: message.into() }
+        Self { reason, message: message.into(), may_restrict: false }
     }
 
     pub(crate) fn unsupported(message: impl Into<String>) -> Self {
         Self::new("UnsupportedValue", message)
+    }
+
+    pub(crate) fn restriction(message: String) -> Self {
+        Self { may_restrict: true, ..Self::unsupported(message) }
     }
 
     /// Returns the problem of a field with an unknown keyword.
@@ -35,5 +41,5 @@ impl Problem {
 pub(crate) fn check_fields(parent: &str, unknown: &Fields) -> Result<(), Problem> {
     let Some((name, _)) = unknown.iter().find(|(_, value)| !value.is_null()) else { return Ok(()) };
     let field = quote(&format!("{parent}.{name}"));
-    Err(Problem::unsupported(format!("the field {field} is not supported: remove it")))
+    Err(Problem::restriction(format!("the field {field} is not supported: remove it")))
 }

@@ -4,13 +4,16 @@
 mod actions;
 mod filters;
 mod matches;
+mod optional;
 mod rule;
+
+use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use lictor_api::types::gateway_api::{RecordKey, RecordKind};
 
 pub(super) use self::rule::{Backend, ERROR_STATUS};
-use self::{matches::Match, rule::Rule};
+use self::{matches::Match, optional::remove_optional_fields, rule::Rule};
 use super::{
     hostnames::check_hostname,
     names::object_name,
@@ -40,7 +43,10 @@ pub struct Route {
     pub(super) rejection: Option<Problem>,
     /// Lists the invalid rules of a route that also has valid ones.
     pub(super) dropped_rules: Option<Problem>,
-    pub(super) uses_default_gateways: bool,
+    /// The problems behind `rejection` and `dropped_rules`, without the positions of their rules.
+    pub(super) causes: Vec<Problem>,
+    /// Lists the unsupported fields without which the route serves.
+    pub(super) skipped: Option<Problem>,
     pub(super) status: RouteStatus,
 }
 
@@ -79,12 +85,14 @@ impl Route {
 
     fn new<M: Match>(kind: RecordKind, route: Object<RouteSpec<M>, RouteStatus>) -> Self {
         let (api_version, created) = (route.served_version(), route.created());
-        let Object { metadata, spec, status, .. } = route;
+        let Object { metadata, mut spec, status, .. } = route;
         let namespace = metadata.namespace.unwrap_or_default();
         let name = object_name(&namespace, &metadata.name.unwrap_or_default());
         let key = RecordKey { kind, name };
+        let skipped = skip_optional_fields(&mut spec);
         let problem = check_spec(kind, &spec).err();
         let (rules, problems) = convert_rules(&key, &spec.rules, problem.is_some());
+        let causes = problem.iter().chain(problems.iter().map(|(_, it)| it)).cloned().collect();
         let (rejection, dropped_rules) = match summarize(&problems) {
             _ if problem.is_some() => (problem, None),
             None => (None, None),
@@ -112,10 +120,23 @@ impl Route {
             rules,
             rejection,
             dropped_rules,
-            uses_default_gateways: spec.use_default_gateways.is_some_and(|it| it != "None"),
+            causes,
+            skipped,
             status: status.unwrap_or_default(),
         }
     }
+}
+
+fn skip_optional_fields<M>(spec: &mut RouteSpec<M>) -> Option<Problem> {
+    let fields = BTreeSet::from_iter(spec.rules.iter_mut().flat_map(remove_optional_fields));
+    let describe = |field| format!("{field} is not supported, and has no effect: remove it");
+    let mut messages = Vec::from_iter(fields.into_iter().map(describe));
+    if spec.use_default_gateways.as_ref().is_some_and(|it| it != "None") {
+        messages.push(
+            "useDefaultGateways is not supported: name each Gateway in parentRefs".to_owned(),
+        );
+    }
+    (!messages.is_empty()).then(|| Problem::unsupported(messages.join("; ")))
 }
 
 fn check_spec<M>(kind: RecordKind, spec: &RouteSpec<M>) -> Result<(), Problem> {
@@ -126,12 +147,12 @@ fn check_spec<M>(kind: RecordKind, spec: &RouteSpec<M>) -> Result<(), Problem> {
     spec.hostnames.iter().try_for_each(|hostname| check_hostname(hostname))
 }
 
-/// Returns all rules, and one problem for each invalid rule.
+/// Returns all rules, and the position and first problem of each invalid rule.
 fn convert_rules<M: Match>(
     key: &RecordKey,
     specs: &[RuleSpec<M>],
     is_rejected: bool,
-) -> (Vec<Rule>, Vec<Problem>) {
+) -> (Vec<Rule>, Vec<(usize, Problem)>) {
     let (mut rules, mut problems) = (Vec::with_capacity(specs.len()), Vec::new());
     for (index, spec) in specs.iter().enumerate() {
         let position = index + 1;
@@ -140,14 +161,12 @@ fn convert_rules<M: Match>(
             rule.disable();
         }
         rules.push(rule);
-        problems.extend(problem.map(|Problem { reason, message }| {
-            Problem::new(reason, format!("Rule {position}: {message}"))
-        }));
+        problems.extend(problem.map(|it| (position, it)));
     }
     (rules, problems)
 }
 
-fn summarize(problems: &[Problem]) -> Option<Problem> {
-    let messages: Vec<&str> = problems.iter().map(|it| it.message.as_str()).collect();
-    Some(Problem::new(problems.first()?.reason, messages.join("; ")))
+fn summarize(problems: &[(usize, Problem)]) -> Option<Problem> {
+    let messages = problems.iter().map(|(position, it)| format!("Rule {position}: {}", it.message));
+    Some(Problem::new(problems.first()?.1.reason, Vec::from_iter(messages).join("; ")))
 }

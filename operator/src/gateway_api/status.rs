@@ -7,7 +7,7 @@ use k8s_openapi::jiff::Timestamp;
 use super::{
     conditions::{
         ACCEPTED, CONFLICTED, OVERLAPPING_TLS, PARTIALLY_INVALID, PROGRAMMED, RESOLVED_REFS,
-        UNSUPPORTED_FIELD,
+        UNSUPPORTED_FIELD, WORKLOAD,
     },
     objects::{
         Condition, Gateway, GatewayClass, GatewayClassStatus, GatewayStatus, ListenerStatus,
@@ -23,7 +23,7 @@ const MAX_PARENTS: usize = 32;
 
 /// The types of conditions that this controller owns.
 const CLASS_TYPES: &[&str] = &[ACCEPTED];
-const GATEWAY_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, UNSUPPORTED_FIELD];
+const GATEWAY_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, UNSUPPORTED_FIELD, WORKLOAD];
 const LISTENER_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS];
 const ROUTE_TYPES: &[&str] = &[ACCEPTED, RESOLVED_REFS, PARTIALLY_INVALID, UNSUPPORTED_FIELD];
 

@@ -1,6 +1,7 @@
 //! Translates small clusters that are written in YAML.
 
 mod backends;
+mod edits;
 mod gateways;
 mod limits;
 mod parents;
@@ -45,6 +46,7 @@ struct Cluster {
     certificates: ObjectMap<Result<Arc<Record>, String>>,
     workloads: ObjectMap<WorkloadState>,
     server_problem: Option<&'static str>,
+    has_old_servers: bool,
 }
 
 impl Cluster {
@@ -55,7 +57,11 @@ impl Cluster {
         cluster.classes.insert(key("/lictor"), class);
         cluster.add_gateway("edge", &format!("listeners: [{listeners}]"));
         cluster.add_service("web", "ports: [{port: 80}]");
-        let ready = WorkloadState { addresses: vec!["192.0.2.1".to_owned()], problem: None };
+        let ready = WorkloadState {
+            addresses: vec!["192.0.2.1".to_owned()],
+            name: Some("edge".to_owned()),
+            ..<_>::default()
+        };
         cluster.workloads.insert(key("edge"), ready);
         cluster
     }
@@ -130,6 +136,7 @@ impl Cluster {
             certificates: &self.certificates,
             workloads: &self.workloads,
             server_problem: self.server_problem,
+            feature_level: if self.has_old_servers { 16 } else { 17 },
             reserved_ports: &[19000],
         })
     }

@@ -27,10 +27,12 @@ pub fn translate(inputs: Inputs<'_>) -> Outputs {
     outputs
 }
 
-/// Returns the Gateways of this controller, oldest first.
+/// Returns the Gateways of this controller, oldest first. Those with a workload come before the rest.
 fn managed_gateways<'a>(inputs: Inputs<'a>, grants: &'a Grants<'a>) -> Vec<ManagedGateway<'a>> {
     let mut objects: Vec<_> = inputs.gateways.iter().collect();
-    objects.sort_by_key(|(_, object)| object.created());
+    objects.sort_by_key(|(key, object)| {
+        (inputs.workloads.get(key).is_none_or(|it| it.name.is_none()), object.created())
+    });
     let (mut gateways, mut owners) = (Vec::new(), BTreeMap::new());
     let default_class = new_class("", "");
     for (key, object) in objects {
@@ -45,7 +47,7 @@ fn managed_gateways<'a>(inputs: Inputs<'a>, grants: &'a Grants<'a>) -> Vec<Manag
         let owner = *owners.entry(gateway.name.clone()).or_insert(key.1.as_str());
         if owner != key.1 {
             let message = format!(
-                "the older Gateway {} has the same workload name, {}: rename this Gateway",
+                "the Gateway {} has the same workload name, {}: rename this Gateway",
                 quote(owner),
                 quote(&gateway.name.name)
             );

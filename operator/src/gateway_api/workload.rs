@@ -1,12 +1,18 @@
 //! The desired and the observed state of a Gateway's Deployment, Service and ServiceAccount.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 /// The parts of a Gateway that determine its workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WorkloadSpec {
-    /// The name of all three objects: a valid Service name, and the Gateway's own name if possible.
+    /// The preferred name of the objects. Existing objects keep theirs.
     pub name: String,
+    /// The names to try if `name` is taken.
+    pub fallback_names: Vec<String>,
+    /// Whether an application has `name`, although its objects may not exist yet.
+    pub is_name_reserved: bool,
+    /// The IP addresses in `spec.addresses`.
+    pub addresses: Vec<IpAddr>,
     pub gateway_uid: String,
     /// The `apiVersion` of the Gateway, for owner references.
     pub api_version: String,
@@ -15,12 +21,16 @@ pub struct WorkloadSpec {
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
     /// The ports of the accepted listeners: sorted and without duplicates. Without any, the
-    /// existing objects stay as they are, and the other fields are unused.
+    /// existing objects stay as they are.
     pub ports: Vec<u16>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WorkloadState {
+    /// The name of the existing objects.
+    pub name: Option<String>,
+    /// The reason why the Deployment cannot add or replace pods. The old ones may still serve.
+    pub rollout_problem: Option<String>,
     /// The IP addresses and host names at which clients reach the Gateway.
     pub addresses: Vec<String>,
     /// `None` if the Service has an address and a pod is ready.

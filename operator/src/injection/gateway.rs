@@ -14,9 +14,12 @@ use super::{
     validate::InjectionError,
 };
 use crate::{
-    annotations::Pairs,
+    annotations::{Pairs, get, parse},
     config::Config,
-    contract::{GATEWAY_CONTAINER, READY_PORT, SIDECAR_PROGRAM, UNPRIVILEGED_PORT_SYSCTL},
+    contract::{
+        GATEWAY_CONTAINER, GATEWAY_PRIORITY_CLASS, GATEWAY_SHUTDOWN_DELAY, READY_PORT,
+        SIDECAR_PROGRAM, UNPRIVILEGED_PORT_SYSCTL,
+    },
 };
 
 /// Time for load balancers and kube-proxy to stop sending connections to a terminating pod.
@@ -34,7 +37,7 @@ pub fn reserved_ports(config: &Config) -> [u16; 4] {
 }
 
 /// Returns the pod's `spec`. `annotations` are those of the Gateway, and `selector` holds the
-/// labels that identify its pods. Fails if a resource annotation is invalid.
+/// labels that identify its pods. Fails if an annotation is invalid.
 pub fn pod_spec(
     account: &str,
     annotations: &Pairs,
@@ -45,9 +48,12 @@ pub fn pod_spec(
     let secrets: Vec<Value> =
         sidecar.image_pull_secrets.iter().map(|name| json!({"name": name})).collect();
     let grace = sidecar.lifecycle.shutdown_grace_period_seconds;
-    let grace = grace.saturating_add(SHUTDOWN_DELAY_SECONDS + EXIT_SECONDS);
-    let container = container(annotations, config)?;
-    Ok(json!({
+    let seconds = |text: &str| text.parse::<u32>().ok().filter(|it| *it <= 3600);
+    let delay = parse(annotations, GATEWAY_SHUTDOWN_DELAY, "a number from 0 to 3600", seconds)?;
+    let delay = delay.unwrap_or(SHUTDOWN_DELAY_SECONDS);
+    let grace = grace.saturating_add(delay + EXIT_SECONDS);
+    let container = container(annotations, delay, config)?;
+    let mut spec = json!({
         "serviceAccountName": account,
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
@@ -63,13 +69,24 @@ pub fn pod_spec(
             "topologyKey": "kubernetes.io/hostname",
             "whenUnsatisfiable": "ScheduleAnyway",
             "labelSelector": {"matchLabels": selector},
+            // Otherwise a rollout would count the old pods, and could put all new ones on one node.
+            "matchLabelKeys": ["pod-template-hash"],
         }],
-    }))
+    });
+    let default_class = config.gateway_api.priority_class_name.as_deref();
+    if let Some(class) = get(annotations, GATEWAY_PRIORITY_CLASS).or(default_class) {
+        spec["priorityClassName"] = class.into();
+    }
+    Ok(spec)
 }
 
-fn container(annotations: &Pairs, config: &Config) -> Result<Value, InjectionError> {
+fn container(
+    annotations: &Pairs,
+    shutdown_delay: u32,
+    config: &Config,
+) -> Result<Value, InjectionError> {
     let sidecar = &config.sidecar;
-    let env = vec![ready_variable(), (ENV_SHUTDOWN_DELAY, format!("{SHUTDOWN_DELAY_SECONDS}s"))];
+    let env = vec![ready_variable(), (ENV_SHUTDOWN_DELAY, format!("{shutdown_delay}s"))];
     let resources = resources(annotations, &config.gateway_api.resources, None)?;
     let probe = |failures: u32| {
         json!({

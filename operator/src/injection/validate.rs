@@ -166,7 +166,10 @@ pub fn validate(pod: &Pod, default_inject: bool) -> Result<Verdict, InjectionErr
     let none = Pairs::new();
     let pairs = pod.metadata.annotations.as_ref().unwrap_or(&none);
     let wanted = annotations::boolean(pairs, INJECT)?;
-    if !wanted.unwrap_or(default_inject) || pairs.contains_key(MIRROR_POD_ANNOTATION) {
+    // No intention can list a solver's random name in advance.
+    if !wanted.unwrap_or(default_inject && !pod::is_acme_solver(pod))
+        || pairs.contains_key(MIRROR_POD_ANNOTATION)
+    {
         return Ok(Verdict::Skip);
     }
     check_pod_spec(pod)?;

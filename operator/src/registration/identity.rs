@@ -128,6 +128,12 @@ impl<'a> PodIdentity<'a> {
     /// Returns whether the pod is an instance of the service `name` or identity-only. Fails if the
     /// pod may not use that service name.
     pub(super) fn role_for_name(&self, name: &Name, owners: &Owners) -> Result<Role, ClaimError> {
+        if let Some(gateway) = self.gateway_with_name(&name.service) {
+            return Err(ClaimError::OfGateway {
+                service: name.service.clone(),
+                gateway: gateway.clone(),
+            });
+        }
         let checked = claims::check_claim(self.pod, name, &self.selecting, owners, self.naming);
         match checked {
             Ok(()) if self.is_endpoint_of(&name.service) => Ok(Role::Instance),
@@ -137,6 +143,14 @@ impl<'a> PodIdentity<'a> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    fn gateway_with_name(&self, service: &str) -> Option<&String> {
+        let namespace = self.pod.metadata.namespace.as_deref()?;
+        self.services.iter().find_map(|it| {
+            let gateway = it.annotations().get(crate::contract::GATEWAY_OWNER)?;
+            self.naming.matches_catalog_name(&it.name_any(), namespace, service).then_some(gateway)
+        })
     }
 
     /// Returns whether the pod needs a default port for `name`. A canary is no instance, but needs

@@ -4,7 +4,7 @@
 //! The webhook is advisory, and the API server skips it while no operator responds. The controller
 //! and the servers make the same checks, and the object's status reports the result.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt::Display};
 
 use kube::{
     ResourceExt as _,
@@ -71,10 +71,7 @@ pub(super) fn admit(
             // If Consul on Kubernetes runs in the same cluster, the object may be meant for Consul.
             // In that case, warn instead of rejecting the object.
             if !is_unchanged && !config.inject.ignore_consul_annotations {
-                response = response.deny(format!("lictor: {error}"));
-                response.result.code = 400;
-                "BadRequest".clone_into(&mut response.result.reason);
-                return response;
+                return reject(response, error);
             }
             warnings.push(error.to_string());
         }
@@ -84,6 +81,13 @@ pub(super) fn admit(
     }
     let named = warnings.iter().map(|text| format!("lictor: {} {name}: {text}", kind.name));
     response.warnings = (!warnings.is_empty()).then(|| named.collect());
+    response
+}
+
+pub(super) fn reject(response: AdmissionResponse, reason: impl Display) -> AdmissionResponse {
+    let mut response = response.deny(format!("lictor: {reason}"));
+    response.result.code = 400;
+    "BadRequest".clone_into(&mut response.result.reason);
     response
 }
 

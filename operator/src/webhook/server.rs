@@ -4,7 +4,7 @@
 //!   denied, with HTTP 200 and status code 400 in the body, as the admission API requires.
 //! - `POST /mutate/default` handles pods that are injected because of their namespace or the
 //!   chart's default. It denies pods in the same way, except those that can never have a sidecar.
-//! - `POST /check` handles custom resources ([`resources`]) and workloads ([`workloads`]).
+//! - `POST /check` handles custom resources ([`resources`]), [`workloads`] and [`gateways`].
 //!
 //! Responses depend only on in-memory state that is loaded before the first request.
 
@@ -33,6 +33,7 @@ use serde_json::Value;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use super::{
+    gateways,
     pods::{self, Injector},
     resources, workloads,
 };
@@ -201,17 +202,21 @@ impl Webhook {
     fn review_resource(&self, body: &[u8]) -> AdmissionReview<DynamicObject> {
         let response = match decode_request(body) {
             Err(error) => AdmissionResponse::invalid(error),
-            Ok(request) => match workloads::pod_template(&request).zip(self.injector(&request)) {
-                Some((template, injector)) => workloads::admit(&request, template, &injector),
-                None => {
-                    let labels = self.injector(&request).and_then(|injector| injector.labels);
-                    let is_qualified =
-                        labels.is_some_and(|it| it.requests_qualified_names(&self.config));
-                    resources::admit(&request, &self.config, is_qualified)
-                }
-            },
+            Ok(request) => gateways::admit(&request, &self.config)
+                .unwrap_or_else(|| self.admit_resource(&request)),
         };
         response.into_review()
+    }
+
+    fn admit_resource(&self, request: &AdmissionRequest<DynamicObject>) -> AdmissionResponse {
+        if let Some((template, injector)) =
+            workloads::pod_template(request).zip(self.injector(request))
+        {
+            return workloads::admit(request, template, &injector);
+        }
+        let labels = self.injector(request).and_then(|injector| injector.labels);
+        let is_qualified = labels.is_some_and(|it| it.requests_qualified_names(&self.config));
+        resources::admit(request, &self.config, is_qualified)
     }
 }
 

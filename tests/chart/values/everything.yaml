@@ -91,7 +91,12 @@ gatewayAPI:
   minReplicas: 1
   maxReplicas: 8
   resources: {limits: {cpu: 2}}
-  service: {type: NodePort, annotations: {example.com/internal: true}}
+  priorityClassName: edge
+  service:
+    annotations: {example.com/internal: true}
+    loadBalancerClass: example.com/balancer
+    externalTrafficPolicy: Local
+    loadBalancerSourceRanges: [10.0.0.0/8]
   copiedAnnotations: [external-dns.alpha.kubernetes.io/hostname]
   nodeSelector: {pool: 1}
   tolerations: [{key: edge, value: true, effect: NoExecute, tolerationSeconds: 30}]

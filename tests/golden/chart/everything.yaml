@@ -115,6 +115,31 @@ spec:
       ports:
       - port: 20200
 ---
+# Source: lictor/templates/gateways.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: lictor-gateway-mesh-public
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: ingress-gateway
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: lictor
+      app.kubernetes.io/instance: lictor
+      app.kubernetes.io/component: ingress-gateway
+      ingress-gateway-name: mesh-public
+---
 # Source: lictor/templates/operator.yaml
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -393,11 +418,17 @@ data:
           "external-dns.alpha.kubernetes.io/hostname"
         ],
         "enabled": true,
+        "externalTrafficPolicy": "Local",
+        "loadBalancerClass": "example.com/balancer",
+        "loadBalancerSourceRanges": [
+          "10.0.0.0/8"
+        ],
         "maxReplicas": 8,
         "minReplicas": 1,
         "nodeSelector": {
           "pool": "1"
         },
+        "priorityClassName": "edge",
         "replicas": 2,
         "resources": {
           "limits": {
@@ -412,7 +443,7 @@ data:
         "serviceAnnotations": {
           "example.com/internal": "true"
         },
-        "serviceType": "NodePort",
+        "serviceType": "LoadBalancer",
         "tolerations": [
           {
             "effect": "NoExecute",
@@ -738,6 +769,27 @@ rules:
     verbs: [patch, delete]
   - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [mesh-operator], verbs: [patch]}
 ---
+# Source: lictor/templates/cleanup-rbac.yaml
+# Permissions to record in the Gateway API's statuses that their controller has stopped. Helm also keeps these objects
+# when gatewayAPI.enabled is turned off later.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: mesh-system:mesh-cleanup-gateways
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: cleanup
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+  annotations: {helm.sh/resource-policy: keep}
+rules:
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses, gateways, httproutes, grpcroutes, tcproutes], verbs: [list]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status, tcproutes/status], verbs: [patch]}
+---
 # Source: lictor/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -778,7 +830,7 @@ rules:
   - {apiGroups: [""], resources: [namespaces], resourceNames: [mesh-system], verbs: [get]}
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterroles, clusterrolebindings]
-    resourceNames: ["mesh-system:mesh-operator","mesh-system:mesh-server","mesh-system:mesh-cleanup"]
+    resourceNames: ["mesh-system:mesh-operator","mesh-system:mesh-server","mesh-system:mesh-cleanup","mesh-system:mesh-cleanup-gateways"]
     verbs: [patch, delete]
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, rolebindings]
@@ -798,6 +850,7 @@ rules:
   # Manage each Gateway's workload in the Gateway's namespace.
   - {apiGroups: [apps], resources: [deployments], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [""], resources: [services, serviceaccounts], verbs: [get, list, watch, create, patch, delete]}
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list, watch, create, patch, delete]}
 ---
 # Source: lictor/templates/server-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -832,6 +885,25 @@ metadata:
     helm.sh/chart: lictor-0.1.0
   annotations: {helm.sh/resource-policy: keep}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "mesh-system:mesh-cleanup"}
+subjects:
+  - {kind: ServiceAccount, name: mesh-operator, namespace: mesh-system}
+---
+# Source: lictor/templates/cleanup-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: mesh-system:mesh-cleanup-gateways
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: cleanup
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.1.0
+  annotations: {helm.sh/resource-policy: keep}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "mesh-system:mesh-cleanup-gateways"}
 subjects:
   - {kind: ServiceAccount, name: mesh-operator, namespace: mesh-system}
 ---
@@ -1363,6 +1435,7 @@ spec:
         lictor.dev/connect-inject-status: gateway
       annotations:
         consul.hashicorp.com/connect-inject: "false"
+        lictor.dev/connect-inject: "false"
         lictor.dev/gateway-consul-service-name: public
         lictor.dev/gateway-kind: ingress-gateway
         lictor.dev/gateway-wan-address-source: Service
@@ -1392,6 +1465,8 @@ spec:
               app.kubernetes.io/instance: lictor
               app.kubernetes.io/name: lictor
               ingress-gateway-name: mesh-public
+          matchLabelKeys:
+          - pod-template-hash
           maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -1492,6 +1567,7 @@ spec:
         lictor.dev/connect-inject-status: gateway
       annotations:
         consul.hashicorp.com/connect-inject: "false"
+        lictor.dev/connect-inject: "false"
         lictor.dev/gateway-consul-service-name: terminating-gateway
         lictor.dev/gateway-kind: terminating-gateway
     spec:
@@ -1520,6 +1596,8 @@ spec:
               app.kubernetes.io/instance: lictor
               app.kubernetes.io/name: lictor
               terminating-gateway-name: mesh-terminating-gateway
+          matchLabelKeys:
+          - pod-template-hash
           maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -1626,6 +1704,7 @@ spec:
         lictor.dev/connect-inject-status: gateway
       annotations:
         consul.hashicorp.com/connect-inject: "false"
+        lictor.dev/connect-inject: "false"
         lictor.dev/gateway-consul-service-name: mesh-gateway
         lictor.dev/gateway-kind: mesh-gateway
         lictor.dev/gateway-wan-address-source: Static
@@ -1658,6 +1737,8 @@ spec:
               app.kubernetes.io/instance: lictor
               app.kubernetes.io/name: lictor
               mesh-gateway-name: mesh-mesh-gateway
+          matchLabelKeys:
+          - pod-template-hash
           maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -1755,7 +1836,7 @@ spec:
         team: "platform"
         tier: "1"
       annotations:
-        lictor.dev/config-checksum: 475166bf54fcaf8dae56b68ba87c747e6a24772f1ec659a10fe15771c03b7651
+        lictor.dev/config-checksum: 20dc1445667947206a56e9dbf56360f1804275562bc3636d2fa88fbe0fc236e7
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
         prometheus.io/path: /metrics
@@ -2246,6 +2327,18 @@ webhooks:
         scope: "*"
       - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
       - {apiGroups: [batch], apiVersions: [v1], resources: [cronjobs, jobs], operations: [CREATE, UPDATE], scope: Namespaced}
+      # Rejects the edits that would stop a serving Gateway.
+      - apiGroups: [gateway.networking.k8s.io]
+        apiVersions: ["*"]
+        resources: [gatewayclasses, gateways, grpcroutes, httproutes, tcproutes]
+        operations: [UPDATE]
+        scope: "*"
+      - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [UPDATE], scope: Namespaced}
+    matchConditions:
+      - name: only-services-of-gateways
+        expression: >-
+          request.resource.resource != 'services'
+          || has(oldObject.metadata.annotations) && 'lictor.dev/gateway' in oldObject.metadata.annotations
     matchPolicy: Equivalent
     reinvocationPolicy: Never
     sideEffects: None

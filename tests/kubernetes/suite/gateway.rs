@@ -1,5 +1,7 @@
 //! Tests HTTPS through a Gateway to a mesh pod. `conformance.sh` tests the rest of the Gateway API.
 
+pub(crate) mod production;
+
 use std::fs;
 
 use serde_json::json;
@@ -57,7 +59,8 @@ fn replace_certificate(cluster: &Cluster) -> NamedTempFile {
 }
 
 fn set_intention(cluster: &Cluster, action: &str) {
-    let sources = json!([{"name": "edge", "action": action}]);
+    let sources =
+        json!([{"name": "edge", "action": action}, {"name": "kiosk-gateway", "action": action}]);
     let spec = json!({"destination": {"name": "kiosk"}, "sources": sources});
     cluster.apply_resources(GATEWAY_NAMESPACE, "Synced", &[("ServiceIntentions", "kiosk", spec)]);
 }
@@ -65,7 +68,9 @@ fn set_intention(cluster: &Cluster, action: &str) {
 /// Creates the backend, the Gateway and its routes, and returns the Gateway's address.
 fn deploy(cluster: &Cluster) -> String {
     // Only the sidecar can reach a loopback port, so a response proves that the gateway uses mTLS.
-    let serve = "trap 'exit 0' TERM; printf kiosk > /tmp/index.html; \
+    let serve = "trap 'exit 0' TERM; printf kiosk > /tmp/index.html; mkdir /tmp/cgi-bin; \
+                 printf '#!/bin/sh\\necho\\nprintenv HTTP_X_FORWARDED_FOR HTTP_HOST' > /tmp/cgi-bin/seen; \
+                 chmod +x /tmp/cgi-bin/seen; \
                  httpd -f -p 127.0.0.1:8080 -h /tmp & wait";
     let backend = single("kiosk", &pod(cluster, "kiosk", &inject(""), "true", serve));
     apply(cluster, &[include_str!("gateway.yaml"), &backend].concat());
@@ -102,11 +107,10 @@ fn gateway_pods(cluster: &Cluster) -> String {
     kubectl(cluster, &["get", "pods", "-l", GATEWAY_POD_LABEL, "--no-headers", columns])
 }
 
-/// Replaces the gateway's pod under steady requests, and panics if one of them fails.
-fn restart_under_requests(cluster: &Cluster, request: &str) {
+/// Runs `change` while `client` prints responses on a node, and panics if a request fails.
+fn under_requests(client: &[&str], change: impl FnOnce()) {
     let node = concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/cluster");
-    let line = format!("while :; do {request}; sleep 0.05; done");
-    let responses = Stream::spawn(node, &["exec", "sh", "-c", &line]);
+    let responses = Stream::spawn(node, &[&["exec"], client].concat());
     let expect_responses = |count: usize| {
         for _ in 0..count {
             responses.wait_for("the gateway responds", 15, |response| {
@@ -116,16 +120,13 @@ fn restart_under_requests(cluster: &Cluster, request: &str) {
         }
     };
     expect_responses(5);
-    let old_pod = kubectl(cluster, &["get", "pods", "-l", GATEWAY_POD_LABEL, "-o=name"]);
-    kubectl(cluster, &["rollout", "restart", "deployment/edge"]);
-    kubectl(cluster, &["rollout", "status", "deployment/edge", "--timeout=90s"]);
-    kubectl(cluster, &["wait", "--for=delete", &old_pod, "--timeout=60s"]);
+    change();
     let during = responses.arrived();
     let failed: Vec<_> =
         during.iter().map(|(_, line)| line).filter(|line| *line != BACKEND_RESPONSE).collect();
     assert!(failed.is_empty(), "{} of {} requests failed: {failed:#?}", failed.len(), during.len());
     expect_responses(5);
-    println!("  {} requests during the restart", during.len());
+    println!("  {} requests during the change", during.len());
 }
 
 pub(crate) fn serves_https_through_changes(cluster: &Cluster) {
@@ -148,7 +149,12 @@ pub(crate) fn serves_https_through_changes(cluster: &Cluster) {
     wait_for_response(cluster, &request, BACKEND_RESPONSE);
     assert_eq!(gateway_pods(cluster), pods, "a new certificate restarts nothing");
 
-    restart_under_requests(cluster, &request);
+    under_requests(&["sh", "-c", &format!("while :; do {request}; sleep 0.05; done")], || {
+        let old_pod = kubectl(cluster, &["get", "pods", "-l", GATEWAY_POD_LABEL, "-o=name"]);
+        kubectl(cluster, &["rollout", "restart", "deployment/edge"]);
+        kubectl(cluster, &["rollout", "status", "deployment/edge", "--timeout=90s"]);
+        kubectl(cluster, &["wait", "--for=delete", &old_pod, "--timeout=60s"]);
+    });
 }
 
 /// Moves the Gateway to an unknown class. The Gateway still exists, so only the operator can

@@ -114,7 +114,8 @@ pub(crate) fn install(cluster: &Cluster) {
     let mut values = format!("{CHART_VALUES},global.imageRegistry={}", cluster.registry);
     // Another cluster may have the Gateway API's CRDs, and would then keep lictor's GatewayClasses.
     if cluster.is_test_cluster() {
-        values += ",gatewayAPI.enabled=true,gatewayAPI.service.type=ClusterIP";
+        values += ",gatewayAPI.enabled=true,gatewayAPI.service.type=ClusterIP,\
+                   gatewayAPI.tolerations[0].key=lictor.dev/test,gatewayAPI.tolerations[0].operator=Exists";
     }
     let arguments = ["install", "lictor", "charts/lictor", "--set", &values, "--wait"];
     run_helm(cluster, &[&arguments[..], &["--timeout=3m"]].concat());

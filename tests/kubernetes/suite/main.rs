@@ -265,11 +265,20 @@ const PHASES: &[Phase] = &[
         sequence![
             gateway::serves_https_through_changes =>
                 "a Gateway follows intentions and Secrets, and restarts without a failed request",
-            gateway::other_class_removes_workload =>
-                "a Gateway of another class loses its workload",
-            gateway::delete_namespace_and_crds => "the Gateway's namespace and CRDs are deleted",
+            gateway::production::has_its_applications_name => "a Gateway has its application's name",
+            gateway::production::edits_stop_no_request => "no edit stops a serving Gateway",
+            gateway::production::trusts_only_its_load_balancer =>
+                "a Gateway follows trusted hops and the PROXY protocol",
+            gateway::production::reaches_an_acme_solver => "an ACME solver needs no intention",
         ],
     ],
+    &[sequence![
+        gateway::production::drain_fails_no_request =>
+            "a node drain fails no request on kept-alive connections",
+        gateway::other_class_removes_workload =>
+            "a Gateway of another class loses its workload",
+        gateway::delete_namespace_and_crds => "the Gateway's namespace and CRDs are deleted",
+    ]],
     &[sequence![
         chart_gateways::deploy => "an upgrade adds a terminating, an ingress and a mesh gateway",
         chart_gateways::only_allowed_pod_reaches_outside_server =>

@@ -7,10 +7,11 @@ use serde_json::Value;
 use crate::kubectl::Cluster;
 
 /// Permissions that the release needs but that no step of this suite exercises.
-const UNTESTED_PERMISSIONS: [&str; 13] = [
+const UNTESTED_PERMISSIONS: [&str; 14] = [
     // Server-side apply needs `create` for new objects, but is logged as a patch.
     "operator: create configmaps",
     "operator: create deployments",
+    "operator: create poddisruptionbudgets",
     "operator: create secrets",
     "operator: create serviceaccounts",
     "operator: create services",

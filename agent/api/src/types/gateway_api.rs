@@ -29,6 +29,8 @@ pub const MAX_RECORD_BYTES: usize = 384 << 10;
 pub const MAX_GATEWAY_BYTES: usize = 16 << 20;
 /// Maximum total size of one gateway's certificates and keys.
 pub const MAX_CERTIFICATE_BYTES: usize = 4 << 20;
+/// The feature level from which servers store a [`ClientsRecord`].
+pub const CLIENTS_LEVEL: u32 = 17;
 /// Added for each route, split and host, which need far more memory than their encoded size.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -77,6 +79,17 @@ pub struct CertificateRecord {
 pub struct GatewayRecord {
     /// The accepted listeners. Those on one port have the same protocol and different hostnames.
     pub listeners: Vec<ListenerRecord>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub clients: ClientsRecord,
+}
+
+/// The load balancers in front of all listeners, as in the `Clients` of a config entry.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ClientsRecord {
+    pub proxy_protocol: bool,
+    pub trusted_hops: u32,
+    pub trusted_proxies: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -220,6 +233,21 @@ impl RecordKind {
 impl fmt::Display for RecordKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}/{}", self.kind.as_str(), self.name.namespace, self.name.name)
+    }
+}
+
+impl Record {
+    /// Returns whether the record needs [`CLIENTS_LEVEL`].
+    pub fn has_clients(&self) -> bool {
+        matches!(self, Self::Gateway(gateway) if !is_default(&gateway.clients))
+    }
+}
+
+impl ClientsRecord {
+    /// Returns a listener that has only these settings.
+    pub fn to_listener(&self) -> v1::GatewayListener {
+        let Self { proxy_protocol, trusted_hops, trusted_proxies } = self.clone();
+        v1::GatewayListener { proxy_protocol, trusted_hops, trusted_proxies, ..<_>::default() }
     }
 }
 

@@ -60,6 +60,7 @@ pub struct RebuildStatus {
     pub awaited_secondaries: BTreeSet<String>,
     /// Needs `operator:read`.
     pub risks: Vec<RebuildRisk>,
+    pub feature_level: u32,
 }
 
 /// The part of the checkpoint that reveals a loss or a rollback of the servers' state.

@@ -47,6 +47,8 @@ pub(super) struct DoctorFacts {
     pub(super) roots: Fetched<CaRootList>,
     pub(super) unapplied: Fetched<Report>,
     pub(super) mesh_bypass_services: MeshBypassServices,
+    /// The checks in which operators list the Gateways and routes with a problem.
+    pub(super) gateway_statuses: Vec<lictor_api::types::health::HealthCheck>,
     pub(super) namespace_wildcards: NamespaceWildcards,
     /// The critical health checks that the token may read. Empty if the request failed.
     pub(super) critical_checks: Vec<CriticalCheck>,

@@ -1,9 +1,16 @@
 //! The checks of `lictor doctor` for gateways.
 
-use lictor_api::types::gateway::{GatewayBackend, GatewayReport, GatewaySummary};
+use lictor_api::{
+    client::Client,
+    contract::GATEWAY_STATUS_CHECK_TYPE,
+    types::{
+        gateway::{GatewayBackend, GatewayReport, GatewaySummary},
+        health::HealthCheck,
+    },
+};
 
 use crate::diagnosis::{
-    FetchError, Finding, Verdict,
+    FetchError, Finding, Verdict, fetch,
     gateway::{GATEWAY, gateway_label, missing_pods_advice, start_command, status_finding},
     owners::NameOwners,
     shell_quote,
@@ -13,8 +20,17 @@ use crate::diagnosis::{
 /// Maximum number of findings for each kind of problem.
 const MAX_LISTED: usize = 5;
 
+/// A failed request gives an empty list, because other checks report unresponsive servers.
+pub(super) async fn fetch_statuses(client: &Client) -> Vec<HealthCheck> {
+    let filter = format!("Type == \"{GATEWAY_STATUS_CHECK_TYPE}\"");
+    fetch(client, "/v1/health/state/any", &[("filter", &filter), ("stale", "")], "")
+        .await
+        .unwrap_or_default()
+}
+
 pub(super) fn findings(
     evidence: &Evidence<GatewayReport>,
+    statuses: &[HealthCheck],
     unusable_links: Vec<Finding>,
     owners: &NameOwners,
 ) -> Vec<Finding> {
@@ -33,6 +49,9 @@ pub(super) fn findings(
     let mut findings = limit(gateways.iter().filter_map(stopped_finding), "gateways do not run");
     findings.extend(limit(gateways.iter().filter_map(routes_finding), "gateways have no route"));
     findings.extend(limit(report.problems.iter().map(status_finding), "statuses are unhealthy"));
+    findings.extend(
+        statuses.iter().map(|it| Finding::new(Verdict::Warning, GATEWAY, &it.output, &it.notes)),
+    );
     let paths = report.path_problems.iter();
     let paths = paths.map(|it| Finding::new(Verdict::Warning, GATEWAY, &it.problem, &it.fix));
     findings.extend(limit(paths, "gateways or links are missing"));
@@ -134,7 +153,7 @@ mod tests {
     fn check(report: Value) -> Vec<Finding> {
         let value = serde_json::from_value(report).unwrap();
         let owners = NameOwners::from_pairs(&[("*.shop", "shop")]);
-        findings(&Ok(Some(Visible { value, is_filtered: false })), Vec::new(), &owners)
+        findings(&Ok(Some(Visible { value, is_filtered: false })), &[], Vec::new(), &owners)
     }
 
     #[test]

@@ -136,6 +136,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
     findings.extend(gateways::findings(
         &facts.gateways,
+        &facts.gateway_statuses,
         facts.links.warnings(),
         &facts.namespace_wildcards.owners,
     ));

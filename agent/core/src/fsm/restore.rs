@@ -95,6 +95,9 @@ impl std::fmt::Debug for RestoreCommand {
 /// would mistake the key of an intermediate for the root's key.
 pub fn feature_level(saved: &State) -> u32 {
     let level = saved.cluster.feature_level.min(config_entries_level(saved));
+    if saved.gateway_records.has_clients() {
+        return lictor_api::types::gateway_api::CLIENTS_LEVEL;
+    }
     if saved.observed_calls.has_plaintext_calls() {
         return PLAINTEXT_CALLS_LEVEL;
     }

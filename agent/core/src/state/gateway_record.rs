@@ -66,6 +66,10 @@ impl GatewayRecords {
         rows.map(|row| RecordDigest { key: row.key.clone(), digest: row.digest.clone() }).collect()
     }
 
+    pub(crate) fn has_clients(&self) -> bool {
+        self.clusters.values().flat_map(|it| it.rows.values()).any(|row| row.record.has_clients())
+    }
+
     pub(crate) fn get(&self, cluster: &str, key: &RecordKey) -> Option<&Record> {
         Some(&*self.clusters.get(cluster)?.rows.get(key)?.record)
     }

@@ -35,6 +35,7 @@ pub(super) async fn status(cx: Context, _: Request) -> Result<Response, HttpErro
         position,
         awaited_secondaries,
         risks,
+        feature_level: state.cluster.feature_level,
         clusters: clusters.into_iter().collect(),
     };
     Ok(Response::json(&status)?.filtered(filtered))

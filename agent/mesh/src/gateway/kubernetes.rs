@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use lictor_api::{
     mesh::v1,
     types::gateway_api::{
-        ListenerProtocol, ListenerRecord, MAX_CERTIFICATE_BYTES, MAX_GATEWAY_BYTES, ObjectName,
-        PodGateway, RecordKind, RouteRecord,
+        ClientsRecord, ListenerProtocol, ListenerRecord, MAX_CERTIFICATE_BYTES, MAX_GATEWAY_BYTES,
+        ObjectName, PodGateway, RecordKind, RouteRecord,
     },
 };
 use lictor_core::state::{State, Topic, WatchSet};
@@ -61,7 +61,7 @@ pub(crate) fn compile(state: &State, topics: &mut WatchSet, gateway: &PodGateway
             compiler.add_route(route);
         }
     }
-    compiler.finish()
+    compiler.finish(&record.clients)
 }
 
 struct Compiler<'a> {
@@ -175,17 +175,18 @@ impl<'a> Compiler<'a> {
         expanded
     }
 
-    fn finish(self) -> GatewayRoutes {
+    fn finish(self, clients: &ClientsRecord) -> GatewayRoutes {
         let Self { listeners, mut routes, .. } = self;
         let mut ports = BTreeMap::<u16, v1::GatewayListener>::new();
         for Listener { record, certificates, hosts, tcp_splits } in listeners {
-            let empty = v1::GatewayListener { port: record.port.into(), ..Default::default() };
+            let empty = v1::GatewayListener { port: record.port.into(), ..clients.to_listener() };
             if record.protocol == ListenerProtocol::Tcp {
                 // Without a backend the port stays closed, because an empty backend selects HTTP.
                 let tcp_splits = tcp_splits.unwrap_or_default();
                 if let Some(first) = tcp_splits.iter().find(|it| !it.backend.is_empty()) {
                     let tcp_backend = first.backend.clone();
-                    let message = v1::GatewayListener { tcp_backend, tcp_splits, ..empty };
+                    let message =
+                        v1::GatewayListener { tcp_backend, tcp_splits, trusted_hops: 0, ..empty };
                     ports.entry(record.port).or_insert(message);
                 }
                 continue;

@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const POLLS_UNTIL_ABSENT: u32 = 3;
 const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
 /// Kept small, because a route takes several KiB until it is converted.
-const PAGE_SIZE: u32 = 100;
+pub(super) const PAGE_SIZE: u32 = 100;
 pub(super) const CLASS_KIND: &str = "GatewayClass";
 const TLS_POLICY: &str = "BackendTLSPolicy";
 
@@ -61,10 +61,11 @@ pub(super) async fn run<S>(tasks: Tasks, context: Arc<Context<S>>, view: Arc<Sha
         WatchedKind::new(with, "GRPCRoute", |it| &mut it.grpc_routes, Route::from_grpc, same_spec),
         WatchedKind::new(with, "TCPRoute", |it| &mut it.tcp_routes, Route::from_tcp, same_spec),
     ];
+    let names = kinds.each_ref().map(|it| it.kind);
     let mut last_error = LastError::default();
     loop {
         let polled = async {
-            let resources = discover(client, &kinds).await?;
+            let resources = discover(client, &names).await?;
             for kind in &mut kinds {
                 kind.update(&tasks, &view, resources.get(kind.kind)).await;
             }
@@ -88,10 +89,10 @@ pub(super) async fn run<S>(tasks: Tasks, context: Arc<Context<S>>, view: Arc<Sha
     }
 }
 
-async fn discover(client: &Client, kinds: &[WatchedKind]) -> Result<Resources, kube::Error> {
+pub(super) async fn discover(client: &Client, kinds: &[&str]) -> Result<Resources, kube::Error> {
     let mut found = Resources::new();
     for version in VERSIONS {
-        if kinds.iter().all(|it| found.contains_key(it.kind)) {
+        if kinds.iter().all(|it| found.contains_key(*it)) {
             break;
         }
         let listed = match client.list_api_group_resources(&format!("{GROUP}/{version}")).await {

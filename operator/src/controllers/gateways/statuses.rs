@@ -42,7 +42,7 @@ const MAX_CONCURRENT_WRITES: usize = 4;
 /// The kind, key and resource version of an object.
 type ObjectVersion = (&'static str, Key, String);
 
-struct StatusWrite {
+pub(super) struct StatusWrite {
     resource: ApiResource,
     key: Key,
     patch: Value,
@@ -67,9 +67,7 @@ pub(super) async fn run(
         let outputs = published.borrow_and_update().clone();
         let writes = outputs.map(|it| plan(&view.lock(), &it, &mut attempts)).unwrap_or_default();
         let has_more = writes.len() == MAX_WRITES_PER_PASS;
-        let sent = stream::iter(writes).map(|it| it.send(client.clone()));
-        let results: Vec<_> = sent.buffer_unordered(MAX_CONCURRENT_WRITES).collect().await;
-        if let Some(error) = results.into_iter().find_map(Result::err) {
+        if let Err(error) = send_all(&client, writes).await {
             count_failure("gateways");
             if last_error.is_new(&error) {
                 let error: &dyn std::error::Error = &error;
@@ -88,7 +86,14 @@ pub(super) async fn run(
     }
 }
 
-fn plan(
+/// Tries all writes, and returns the first error.
+pub(super) async fn send_all(client: &Client, writes: Vec<StatusWrite>) -> Result<(), kube::Error> {
+    let sent = stream::iter(writes).map(|it| it.send(client.clone()));
+    let results: Vec<_> = sent.buffer_unordered(MAX_CONCURRENT_WRITES).collect().await;
+    results.into_iter().collect()
+}
+
+pub(super) fn plan(
     view: &View,
     outputs: &Outputs,
     attempts: &mut BTreeMap<ObjectVersion, Instant>,
@@ -142,12 +147,21 @@ impl Planner<'_> {
 
 impl StatusWrite {
     async fn send(self, client: Client) -> Result<(), kube::Error> {
-        let Self { resource, key: (namespace, name), patch } = self;
+        let Self { resource, key: (namespace, name), mut patch } = self;
         let api: Api<DynamicObject> = match namespace.as_str() {
             "" => Api::all_with(client, &resource),
             namespace => Api::namespaced_with(client, namespace, &resource),
         };
-        match api.patch_status(&name, &PatchParams::default(), &Patch::Merge(patch)).await {
+        let parameters = PatchParams::default();
+        let mut written = api.patch_status(&name, &parameters, &Patch::Merge(&patch)).await;
+        // COMPAT: the experimental CRDs before v1.2 have another format for the features.
+        if resource.kind == CLASS_KIND
+            && matches!(&written, Err(kube::Error::Api(it)) if it.code == 422)
+        {
+            patch["status"]["supportedFeatures"] = Value::Null;
+            written = api.patch_status(&name, &parameters, &Patch::Merge(&patch)).await;
+        }
+        match written {
             // The object has changed, and its watch starts another pass.
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
             written => written.map(drop),

@@ -1,20 +1,25 @@
-//! Maintains the Deployment, Service and ServiceAccount of each Gateway, and reports their state.
+//! Maintains the objects that run each Gateway, and reports their state.
 //!
 //! Each Gateway has its own write task and backoff, so a failing Gateway does not delay the others.
 //!
 //! INVARIANT: an object of another owner is never changed or deleted.
 
+mod budget;
 mod desired;
 mod drift;
+mod naming;
 mod objects;
+mod replicas;
+mod service;
 mod state;
 mod writes;
 
 #[cfg(test)]
 mod fixtures;
 
-use std::{panic, sync::Arc};
+use std::{panic, sync::Arc, time::Duration};
 
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Client;
 use lictor_runtime::{Tasks, backoff::Backoff};
 use tokio::{
@@ -24,13 +29,14 @@ use tokio::{
 };
 
 use self::{
+    budget::budget_job,
     desired::Workload,
     drift::Applied,
-    objects::Stores,
+    objects::{Objects, Stores},
     writes::{Job, WriteError},
 };
 use crate::{
-    claims::{self, Naming, Owners},
+    claims::Owners,
     config::Config,
     context::Context,
     controllers::{DEBOUNCE_INTERVAL, LastError, RESYNC_INTERVAL, backoff, count_failure},
@@ -43,6 +49,8 @@ use crate::{
 const MAX_CONCURRENT_JOBS: usize = 32;
 /// Number of consecutive failures after which a transient error appears in the Gateway's status.
 const REPORTED_FAILURES: u32 = 3;
+/// A new Gateway waits for the rest of its manifest, which may hold an application with its name.
+const NAMING_DELAY: Duration = Duration::from_secs(2);
 
 /// Starts the controller. Both maps are keyed by Gateway, and are `None` until they are known.
 pub(super) fn start<S: Servers>(
@@ -135,6 +143,9 @@ struct Controller {
     client: Client,
     config: Arc<Config>,
     stores: Stores,
+    naming_delay: Duration,
+    /// When each Gateway without objects may choose its name.
+    unnamed: ObjectMap<Instant>,
     progress: ObjectMap<Progress>,
     jobs: JoinSet<Outcome>,
 }
@@ -145,6 +156,8 @@ impl Controller {
             client: context.single_attempt_client.clone(),
             config: Arc::clone(&context.config),
             stores,
+            naming_delay: NAMING_DELAY,
+            unnamed: ObjectMap::new(),
             progress: ObjectMap::new(),
             jobs: JoinSet::new(),
         }
@@ -163,26 +176,47 @@ impl Controller {
         for (gateway, objects) in unwanted {
             self.schedule(&gateway, None, Some(Job::Delete(objects)));
         }
-        let mut states = ObjectMap::new();
-        for (gateway, spec) in wanted.iter().filter(|(_, spec)| !spec.ports.is_empty()) {
-            let objects = self.stores.objects(gateway, &spec.name);
-            let conflict =
-                owners.and_then(|it| name_conflict(&gateway.0, &spec.name, it, &self.config));
-            let workload =
-                conflict.map_or_else(|| Workload::build(gateway, spec, &self.config), Err);
-            let problem = match workload {
-                Ok(workload) => {
-                    let known = self.progress.get(gateway);
-                    let applied = known.map(|it| it.applied.clone()).unwrap_or_default();
-                    let is_outdated = applied.is_workload_outdated(&workload, &objects);
-                    let job = is_outdated.then(|| Job::Apply(Box::new(workload)));
-                    self.schedule(gateway, Some(spec), job)
+        let (names, budgets) = (self.stores.names(wanted), self.stores.budgets_by_namespace());
+        self.unnamed
+            .retain(|gateway, _| wanted.contains_key(gateway) && !names.contains_key(gateway));
+        let (mut states, now) = (ObjectMap::new(), Instant::now());
+        for (gateway, spec) in wanted {
+            let existing = names.get(gateway);
+            let name = existing.unwrap_or(&spec.name);
+            let objects = self.stores.objects(gateway, name);
+            let is_waiting = existing.is_none()
+                && now < *self.unnamed.entry(gateway.clone()).or_insert(now + self.naming_delay);
+            let problem = match naming::candidates(gateway, existing, wanted, owners, &self.config)
+            {
+                Ok(_) if is_waiting || spec.ports.is_empty() => None,
+                Ok(workloads) => {
+                    let budgets = budgets.get(&gateway.0).map_or(&[][..], Vec::as_slice);
+                    self.update(gateway, spec, workloads, &objects, budgets)
                 }
                 Err(problem) => Some(problem),
             };
-            states.insert(gateway.clone(), state::observe(gateway, &spec.name, &objects, problem));
+            states.insert(gateway.clone(), state::observe(gateway, name, &objects, problem));
         }
         states
+    }
+
+    fn update(
+        &mut self,
+        gateway: &Key,
+        spec: &WorkloadSpec,
+        workloads: Vec<Workload>,
+        objects: &Objects,
+        budgets: &[Arc<PodDisruptionBudget>],
+    ) -> Option<WorkloadProblem> {
+        let first = workloads.first()?;
+        let unapplied = first.service_settings.unapplied(objects.service.as_deref());
+        let applied = self.progress.get(gateway).map(|it| it.applied.clone()).unwrap_or_default();
+        let job = match applied.is_workload_outdated(first, objects) {
+            true => Some(Job::Apply(workloads)),
+            false => budget_job(first, objects, budgets, &applied),
+        };
+        self.schedule(gateway, Some(spec), job)
+            .or(unapplied.map(WorkloadProblem::InvalidParameters))
     }
 
     /// Starts `job` if it is due. Returns the problem that earlier attempts found.
@@ -240,21 +274,9 @@ impl Controller {
 
     /// Returns the first time after `start` at which a postponed job may run.
     fn next_retry(&self, start: Instant) -> Option<Instant> {
-        self.progress.values().filter_map(|it| it.not_before).filter(|time| *time > start).min()
+        let retries = self.progress.values().filter_map(|it| it.not_before);
+        retries.chain(self.unnamed.values().copied()).filter(|time| *time > start).min()
     }
-}
-
-/// Returns a problem if the pods of the ServiceAccount `account` would get no service name.
-fn name_conflict(
-    namespace: &str,
-    account: &str,
-    owners: &Owners,
-    config: &Config,
-) -> Option<WorkloadProblem> {
-    let naming = Naming::configured(&config.inject).in_namespace(owners, namespace);
-    let service = naming.service(account, namespace);
-    let owner = claims::owner(owners, &service);
-    claims::gateway_name_conflict(&service, namespace, owner).map(WorkloadProblem::NoResources)
 }
 
 #[cfg(test)]

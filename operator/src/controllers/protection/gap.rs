@@ -27,6 +27,7 @@ pub(super) enum Gap {
         node: String,
     },
     OptedOut,
+    AcmeSolver,
     /// The pod uses the host network, runs on Windows or is a static pod.
     Unsupported,
     ExcludedNamespace,
@@ -67,6 +68,7 @@ impl Gap {
             let wanted = annotations::boolean(pod.annotations(), INJECT);
             return Some(match validate(pod, true) {
                 _ if wanted == Ok(Some(false)) => Self::OptedOut,
+                Ok(Verdict::Skip) if pod::is_acme_solver(pod) => Self::AcmeSolver,
                 Ok(Verdict::Skip) => Self::Unsupported,
                 Err(error) if error.is_unsupported_pod() => Self::Unsupported,
                 _ => Self::NoSidecar { is_annotated: wanted != Ok(None) },
@@ -89,7 +91,7 @@ impl Gap {
             Self::NoSidecar { is_annotated: false } if !namespace.injects => {
                 return namespace.has_transparent_label.then_some(Self::InjectionOff);
             }
-            Self::OptedOut | Self::Unsupported => namespace.injects,
+            Self::OptedOut | Self::AcmeSolver | Self::Unsupported => namespace.injects,
             Self::NotTransparent => namespace.is_transparent,
             Self::NoSidecar { .. }
             | Self::NoRedirectRules { .. }

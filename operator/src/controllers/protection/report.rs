@@ -8,18 +8,10 @@ use lictor_api::{
         txn::{CheckTxnOp, TxnOp},
     },
 };
-use tokio::time::Instant;
 
 use super::{UnprotectedPods, gap::Gap};
-use crate::{
-    context::Context,
-    controllers::RESYNC_INTERVAL,
-    plan,
-    servers::{Servers, ServersError},
-};
+use crate::{controllers::reporter::format_list, plan};
 
-/// Maximum length of the pod names in one check.
-const MAX_LIST_BYTES: usize = 2000;
 /// Maximum number of listed ports of one pod.
 const MAX_PORTS: usize = 10;
 
@@ -33,7 +25,7 @@ struct Section {
     fix: &'static str,
 }
 
-const SECTIONS: [Section; 8] = [
+const SECTIONS: [Section; 9] = [
     Section {
         id: "no-sidecar",
         matches: |gap| matches!(gap, Gap::NoSidecar { .. }),
@@ -54,6 +46,13 @@ const SECTIONS: [Section; 8] = [
         status: CheckStatus::Passing,
         description: "pods without a sidecar, because their annotation connect-inject is false",
         fix: "remove the annotation, unless the pods must run outside the mesh",
+    },
+    Section {
+        id: "acme-solver",
+        matches: |gap| *gap == Gap::AcmeSolver,
+        status: CheckStatus::Passing,
+        description: "pods without a sidecar, because they look like cert-manager's ACME solvers",
+        fix: "if they stay for more than a few minutes, compare them with kubectl get challenges -A",
     },
     Section {
         id: "unsupported",
@@ -96,36 +95,6 @@ const SECTIONS: [Section; 8] = [
     },
 ];
 
-#[derive(Debug, Default)]
-pub(super) struct Reporter {
-    /// The latest successful write, and its time.
-    written: Option<(Vec<TxnOp>, Instant)>,
-}
-
-impl Reporter {
-    /// Writes the checks if they changed. Also writes them periodically, in case the servers lost
-    /// them.
-    pub(super) async fn write<S: Servers>(
-        &mut self,
-        context: &Context<S>,
-        pods: &UnprotectedPods,
-    ) -> Result<(), ServersError> {
-        let operations = operations(&context.config.cluster, pods);
-        let is_current =
-            |(written, at): &(_, Instant)| *written == operations && at.elapsed() < RESYNC_INTERVAL;
-        if self.written.as_ref().is_some_and(is_current) {
-            return Ok(());
-        }
-        self.written = None;
-        if let Err(errors) = context.servers.transact(&operations).await? {
-            let reason = errors.into_iter().next().map(|error| error.what).unwrap_or_default();
-            return Err(ServersError::Changed(reason));
-        }
-        self.written = Some((operations, Instant::now()));
-        Ok(())
-    }
-}
-
 /// Returns the operations that write the check of each section with pods, and delete the others.
 pub(super) fn operations(cluster: &str, pods: &UnprotectedPods) -> Vec<TxnOp> {
     let checks = SECTIONS.iter().map(|section| {
@@ -153,19 +122,4 @@ fn describe(namespace: &str, name: &str, gap: &Gap) -> String {
     let listed: Vec<String> = ports.iter().take(MAX_PORTS).map(u16::to_string).collect();
     let more = if ports.len() > MAX_PORTS { " ..." } else { "" };
     format!("{namespace}/{name} ({}{more})", listed.join(" "))
-}
-
-/// Joins names with commas, and replaces those beyond [`MAX_LIST_BYTES`] with a count.
-fn format_list(mut names: impl Iterator<Item = String>) -> String {
-    let mut list = names.next().unwrap_or_default();
-    while list.len() < MAX_LIST_BYTES
-        && let Some(name) = names.next()
-    {
-        list += ", ";
-        list += &name;
-    }
-    match names.count() {
-        0 => list,
-        more => format!("{list} and {more} more"),
-    }
 }

@@ -111,10 +111,7 @@ impl Parent<'_> {
         if rejection.is_none() {
             conditions.warn(PARTIALLY_INVALID, route.dropped_rules.as_ref());
         }
-        if route.uses_default_gateways {
-            let message = "useDefaultGateways is not supported: name each Gateway in parentRefs";
-            conditions.warn(UNSUPPORTED_FIELD, Some(&Problem::unsupported(message)));
-        }
+        conditions.warn(UNSUPPORTED_FIELD, route.skipped.as_ref());
         RouteParentStatus {
             parent_ref: self.reference.clone(),
             controller_name: GATEWAY_CONTROLLER.to_owned(),

@@ -21,13 +21,13 @@ pub(super) fn convert_actions<M>(spec: &RuleSpec<M>) -> Result<v1::GatewayRoute,
         return Err(incompatible("RequestRedirect and backendRefs exclude each other"));
     }
     let request_timeout_ms = match &spec.timeouts {
-        Some(timeouts) => total_timeout(timeouts, spec.retry.is_some())?,
+        Some(timeouts) => total_timeout(timeouts)?,
         None => 0,
     };
     let retry = spec.retry.as_ref().map(retry_policy).transpose()?;
     let mut splits = Vec::with_capacity(spec.backend_refs.len());
     for backend in &spec.backend_refs {
-        let own = split(backend, filters.rewrite.as_ref())?;
+        let own = split(backend, &filters)?;
         splits.push(v1::GatewaySplit { request_timeout_ms, retry: retry.clone(), ..own });
     }
     Ok(v1::GatewayRoute {
@@ -40,7 +40,7 @@ pub(super) fn convert_actions<M>(spec: &RuleSpec<M>) -> Result<v1::GatewayRoute,
     })
 }
 
-fn split(spec: &BackendSpec, of_rule: Option<&Rewrite>) -> Result<v1::GatewaySplit, Problem> {
+fn split(spec: &BackendSpec, of_rule: &Filters) -> Result<v1::GatewaySplit, Problem> {
     check_fields("backendRefs", &spec.unknown)?;
     let filters = Filters::convert(&spec.filters)?;
     if filters.redirect.is_some() || filters.cors.is_some() {
@@ -48,13 +48,18 @@ fn split(spec: &BackendSpec, of_rule: Option<&Rewrite>) -> Result<v1::GatewaySpl
             "a backend cannot have the filter RequestRedirect or CORS: move it to the rule",
         ));
     }
-    if filters.rewrite.is_some() && of_rule.is_some() {
+    if filters.rewrite.is_some() && of_rule.rewrite.is_some() {
         return Err(incompatible("both the rule and a backend have the filter URLRewrite"));
     }
-    let Rewrite { host, path } = filters.rewrite.or_else(|| of_rule.cloned()).unwrap_or_default();
+    let Rewrite { host, path } =
+        filters.rewrite.or_else(|| of_rule.rewrite.clone()).unwrap_or_default();
+    let header = filters.host.or_else(|| of_rule.host.clone());
+    if !host.is_empty() && header.as_ref().is_some_and(|it| *it != host) {
+        return Err(incompatible("both URLRewrite and a header filter set the host"));
+    }
     Ok(v1::GatewaySplit {
         weight: saturate(spec.weight.unwrap_or(1).max(0)),
-        host,
+        host: header.unwrap_or(host),
         path,
         request_headers: filters.request_headers,
         response_headers: filters.response_headers,
@@ -64,15 +69,10 @@ fn split(spec: &BackendSpec, of_rule: Option<&Rewrite>) -> Result<v1::GatewaySpl
 
 /// The proxy has one timeout for all attempts. It can stand for `backendRequest` only if there is
 /// one attempt.
-fn total_timeout(spec: &Timeouts, has_retries: bool) -> Result<u64, Problem> {
+fn total_timeout(spec: &Timeouts) -> Result<u64, Problem> {
     check_fields("timeouts", &spec.unknown)?;
     let request = parse_millis("timeouts.request", spec.request.as_deref())?;
     let attempt = parse_millis("timeouts.backendRequest", spec.backend_request.as_deref())?;
-    if has_retries && attempt.is_some_and(|millis| millis > 0) {
-        return Err(Problem::unsupported(
-            "timeouts.backendRequest is not supported together with retry: use timeouts.request",
-        ));
-    }
     let timeouts = request.into_iter().chain(attempt);
     let shortest = timeouts.map(|it| if it == 0 { DISABLED_TIMEOUT_MS } else { it }).min();
     Ok(shortest.unwrap_or(0))
@@ -80,10 +80,6 @@ fn total_timeout(spec: &Timeouts, has_retries: bool) -> Result<u64, Problem> {
 
 fn retry_policy(spec: &Retry) -> Result<v1::RetryPolicy, Problem> {
     check_fields("retry", &spec.unknown)?;
-    // The field is a minimum, and the proxy's random pause can be as short as zero.
-    if parse_millis("retry.backoff", spec.backoff.as_deref())?.is_some_and(|millis| millis > 0) {
-        return Err(Problem::unsupported("retry.backoff is not supported: remove it"));
-    }
     let attempts = spec.attempts.unwrap_or(1);
     if attempts < 1 {
         let message = format!("retry.attempts is {attempts}: use at least 1, or remove retry");

@@ -18,6 +18,8 @@ pub(super) struct Filters {
     pub(super) response_headers: Vec<v1::HeaderChanges>,
     pub(super) redirect: Option<v1::Redirect>,
     pub(super) rewrite: Option<Rewrite>,
+    /// The `Host` that a header filter sets.
+    pub(super) host: Option<String>,
     pub(super) cors: Option<v1::Cors>,
 }
 
@@ -44,9 +46,13 @@ impl Filters {
         let kind = spec.r#type.as_str();
         let is_repeated = match kind {
             "RequestHeaderModifier" => {
-                let changes =
-                    header_changes(settings(spec, spec.request_header_modifier.as_ref())?);
-                self.request_headers.push(changes?);
+                let mut changes =
+                    header_changes(settings(spec, spec.request_header_modifier.as_ref())?)?;
+                for header in changes.set.extract_if(.., |it| it.name.eq_ignore_ascii_case("host"))
+                {
+                    self.host = Some(header.value);
+                }
+                self.request_headers.push(changes);
                 false
             }
             "ResponseHeaderModifier" => {
@@ -66,7 +72,7 @@ impl Filters {
             "CORS" => self.cors.replace(cors(settings(spec, spec.cors.as_ref())?)?).is_some(),
             _ => {
                 let message = format!("the filter {} is not supported: remove it", quote(kind));
-                return Err(Problem::unsupported(message));
+                return Err(Problem::restriction(message));
             }
         };
         if is_repeated {
@@ -105,8 +111,8 @@ fn settings<'a, T>(filter: &Filter, own: Option<&'a T>) -> Result<&'a T, Problem
 
 fn header_changes(spec: &HeaderFilter) -> Result<v1::HeaderChanges, Problem> {
     check_fields("filters", &spec.unknown)?;
-    if spec.set.iter().chain(&spec.add).any(|it| it.name.eq_ignore_ascii_case("host")) {
-        let message = "a header filter cannot change Host: use the hostname of a URLRewrite filter";
+    if spec.add.iter().any(|it| it.name.eq_ignore_ascii_case("host")) {
+        let message = "a header filter cannot add a second Host: use set";
         return Err(Problem::unsupported(message));
     }
     let (set, add) = (headers("set", &spec.set)?, headers("add", &spec.add)?);

@@ -1,7 +1,10 @@
 //! Gateways, listeners and certificates.
 
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use lictor_api::types::gateway_api::RecordKind::{self, HttpRoute};
+use lictor_api::types::gateway_api::{
+    Record,
+    RecordKind::{self, HttpRoute},
+};
 
 use super::{
     Cluster, HTTP, assert_condition, describe, gateway_status, key, listener_records, record_key,
@@ -50,14 +53,14 @@ fn a_gateway_is_programmed_once_its_workload_and_the_servers_are_ready() {
 #[test]
 fn a_rejected_gateway_has_no_record_and_no_workload() {
     for (spec, reason) in [
-        ("addresses: [{value: 192.0.2.9}]", "UnsupportedAddress"),
+        ("addresses: [{type: NamedAddress, value: a}]", "UnsupportedAddress"),
         ("infrastructure: {parametersRef: {name: a}}", "InvalidParameters"),
-        ("tls: {backend: {clientCertificateRef: {name: a}}}", "Invalid:"),
         ("firewall: {}", "Invalid:"),
         ("tls: {frontend: {default: {validation: {}}}}", "ListenersNotValid"),
         ("tls: {frontend: {perPort: [{port: 443, tls: {validation: {}}}]}}", "ListenersNotValid"),
     ] {
         let mut cluster = Cluster::with_listeners(HTTP);
+        cluster.workloads.clear();
         cluster.add_gateway("edge", &format!("listeners: [{HTTPS}], {spec}"));
         cluster.add_certificate("own", 1);
         cluster.add_web_route(HttpRoute, "pay", "");
@@ -245,5 +248,54 @@ fn a_misspelled_annotation_is_reported() {
         let outputs = cluster.translate();
         let conditions = &gateway_status(&outputs, "edge").conditions;
         assert_condition(conditions, "lictor.dev/UnsupportedField", expected);
+    }
+}
+
+#[test]
+fn a_fallback_name_names_the_record_and_stays_with_its_gateway() {
+    let mut cluster = Cluster::with_listeners(HTTP);
+    cluster.add_gateway("web-gateway", &format!("listeners: [{HTTP}]"));
+    cluster.add_gateway("web", &format!("listeners: [{HTTP}]"));
+    cluster.add_web_route(HttpRoute, "pay", "parentRefs: [{name: web}]");
+    assert!(cluster.translate().workloads[&key("web")].is_name_reserved);
+    cluster.workloads.entry(key("web")).or_default().name = Some("web-gateway".to_owned());
+    let outputs = cluster.translate();
+    assert_eq!(route_record(&outputs, "pay").unwrap().attachments[0].gateway.name, "web-gateway");
+    assert_condition(
+        &gateway_status(&outputs, "web-gateway").conditions,
+        "Accepted",
+        "False NameConflict",
+    );
+}
+
+#[test]
+fn a_mistake_in_the_client_settings_trusts_nobody() {
+    // The stored hops and PROXY protocol. A rejected Gateway has no record.
+    for ([hops, proxies, protocol], has_old_servers, programmed, expected) in [
+        (["2", "10.0.0.0/8, fd00::1", "true"], false, "True", Some((2, true))),
+        (["", "", "true"], false, "True", Some((0, true))),
+        (["1", "", ""], false, "False Invalid", Some((0, false))),
+        (["1", "office", ""], false, "False Invalid", Some((0, false))),
+        (["", "10.0.0.0/8", ""], false, "False Invalid", Some((0, false))),
+        (["99", "10.0.0.0/8", "true"], false, "False Invalid", Some((0, true))),
+        (["", "office", "true"], false, "False Invalid", None),
+        (["", "", "yes"], false, "False Invalid", None),
+        (["1", "10.0.0.0/8", ""], true, "False Invalid", Some((0, false))),
+        (["", "", "true"], true, "False Invalid", None),
+    ] {
+        let mut cluster = Cluster { has_old_servers, ..Cluster::with_listeners(HTTP) };
+        let pairs =
+            [("trusted-hops", hops), ("trusted-proxies", proxies), ("proxy-protocol", protocol)];
+        let annotations =
+            pairs.map(|(name, value)| (format!("lictor.dev/gateway-{name}"), value.to_owned()));
+        cluster.gateways.get_mut(&key("edge")).unwrap().metadata.annotations =
+            Some(annotations.into());
+        let outputs = cluster.translate();
+        assert_condition(&gateway_status(&outputs, "edge").conditions, "Programmed", programmed);
+        let stored = outputs.records.values().find_map(|record| match &**record {
+            Record::Gateway(it) => Some((it.clients.trusted_hops, it.clients.proxy_protocol)),
+            _ => None,
+        });
+        assert_eq!(stored, expected, "{pairs:?}");
     }
 }

@@ -118,7 +118,6 @@ fn an_invalid_rule_fails_its_requests_and_leaves_the_others_working() {
     for (rule, named) in [
         ("filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP}}]", "ExternalAuth"),
         ("filters: [{type: ExtensionRef, extensionRef: {name: auth}}]", "ExtensionRef"),
-        ("filters: [{type: RequestMirror, requestMirror: {}}]", "RequestMirror"),
         ("filters: [{type: URLRewrite, urlRewrite: {future: 1}}]", "urlRewrite.future"),
         ("filters: [{type: URLRewrite, cors: {}}]", "do not match its type"),
         ("filters: [{type: RequestRedirect, requestRedirect: {}}]", "backendRefs"),
@@ -132,9 +131,6 @@ fn an_invalid_rule_fails_its_requests_and_leaves_the_others_working() {
              urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /b}}}]",
             "PathPrefix",
         ),
-        ("sessionPersistence: {}", "rules.sessionPersistence"),
-        ("retry: {backoff: 1s}", "retry.backoff"),
-        ("retry: {}, timeouts: {backendRequest: 1s}", "backendRequest"),
         ("matches: [{sourceNetwork: office}]", "matches.sourceNetwork"),
         ("matches: [{}, {path: {type: RegularExpression, value: '('}}]", "regular expression"),
     ] {

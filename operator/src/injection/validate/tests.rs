@@ -225,3 +225,26 @@ fn gateway_label_skips_only_a_gateway() {
     let reserved = verdict(json!({"initContainers": [{"name": SIDECAR}]}));
     assert_eq!(reserved, Err(InjectionError::Container(SIDECAR.to_owned())));
 }
+
+#[test]
+fn solver_label_alone_skips_no_injection() {
+    for (change, is_skipped) in [
+        (json!({}), true),
+        (json!({"metadata": {"labels": null}}), false),
+        (json!({"metadata": {"generateName": "web-"}}), false),
+        (json!({"metadata": {"annotations": {"lictor.dev/connect-inject": "true"}}}), false),
+        (
+            json!({"spec": {"containers": [{"name": "app", "ports": [{"containerPort": 8089}]}]}}),
+            false,
+        ),
+    ] {
+        let labels = json!({"acme.cert-manager.io/http01-solver": "true"});
+        let mut pod = json!({
+            "metadata": {"generateName": "cm-acme-http-solver-", "labels": labels},
+            "spec": {"containers": [{"name": "acmesolver", "ports": [{"containerPort": 8089}]}]},
+        });
+        json_patch::merge(&mut pod, &change);
+        let verdict = validate(&serde_json::from_value(pod).unwrap(), true).unwrap();
+        assert_eq!(verdict == Verdict::Skip, is_skipped, "{change}");
+    }
+}

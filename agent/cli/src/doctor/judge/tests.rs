@@ -55,6 +55,7 @@ fn healthy_facts() -> DoctorFacts {
         servers: Ok(from_json(json!({"Healthy": true, "FailureTolerance": 0, "Servers": servers}))),
         roots: Err(FetchError::Rejected("Connect must be enabled".to_owned())),
         unapplied: Ok(from_json(json!({}))),
+        gateway_statuses: Vec::new(),
         mesh_bypass_services: MeshBypassServices::default(),
         namespace_wildcards: NamespaceWildcards::default(),
         critical_checks: Vec::new(),

@@ -115,6 +115,14 @@ pub(super) fn all_commands() -> Vec<Command> {
     script.commands.push(Command::Replication(Box::new(awaited)));
     let operator = ReplicationCommand::SetOperator { name: "dc3".to_owned(), has_operator: true };
     script.commands.push(Command::Replication(Box::new(operator)));
+    let clients =
+        json!({"ProxyProtocol": true, "TrustedHops": 1, "TrustedProxies": ["10.0.0.0/8"]});
+    script.commands.push(Command::GatewayRecords(from_json(
+        json!({"Cluster": "east", "Updated": [{
+            "Key": {"Kind": "Gateway", "Name": {"Namespace": "shop", "Name": "edge"}},
+            "Digest": "1", "Record": {"Gateway": {"Clients": clients}},
+        }]}),
+    )));
     script.commands
 }
 

@@ -51,7 +51,8 @@ fn state_with_listeners(listeners: &[(ListenerProtocol, u16, &str)]) -> State {
         hostname: hostname.to_owned(),
         certificates: (protocol == Https).then(|| in_shop("tls")).into_iter().collect(),
     };
-    let record = GatewayRecord { listeners: listeners.iter().map(listener).collect() };
+    let record =
+        GatewayRecord { listeners: listeners.iter().map(listener).collect(), ..<_>::default() };
     let mut state = state_with_services(&["spare"]);
     apply(&mut state, store_command(RecordKind::Gateway, "edge", Record::Gateway(record)));
     for (service, namespace) in [("api", "shop"), ("vault", "bank")] {

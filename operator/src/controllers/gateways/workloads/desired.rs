@@ -1,23 +1,21 @@
-//! Builds the Deployment, Service and ServiceAccount of a Gateway. Performs no I/O.
+//! Builds the objects of a Gateway. Performs no I/O.
 //!
 //! The objects are JSON, like the pod spec that they share with injection.
-
-use std::ops::RangeInclusive;
 
 use k8s_openapi::api::core::v1::Pod;
 use lictor_api::contract::{CONSUL_PREFIX, LICTOR_PREFIX, OPERATOR};
 use serde_json::{Value, json};
 
-use super::objects::Objects;
+use super::{objects::Objects, replicas::Replicas, service::ServiceSettings};
 use crate::{
-    annotations::{self, InvalidValue, Pairs},
-    config::{Config, GatewayApi, ServiceType},
+    annotations::{self, Pairs},
+    config::Config,
     contract::{
-        GATEWAY_ACCOUNT_UID, GATEWAY_DIGEST, GATEWAY_NAME_LABEL, GATEWAY_OWNER, GATEWAY_POD,
-        GATEWAY_REPLICAS, GATEWAY_SERVICE_TYPE, INJECT, INJECT_STATUS, MANAGED_BY_LABEL,
-        SERVICE_IGNORE, SERVICE_META, SERVICE_TAGS, SYNC, SYNC_NAME, SYNC_PORT, SYNC_WEIGHT,
+        GATEWAY_ACCOUNT_UID, GATEWAY_CONFIGURED_REPLICAS, GATEWAY_DIGEST, GATEWAY_NAME_LABEL,
+        GATEWAY_OWNER, GATEWAY_POD, INJECT, INJECT_STATUS, MANAGED_BY_LABEL, SERVICE_IGNORE,
+        SERVICE_META, SERVICE_TAGS, SYNC, SYNC_NAME, SYNC_PORT, SYNC_WEIGHT,
     },
-    gateway_api::{WorkloadProblem, WorkloadSpec},
+    gateway_api::{WorkloadProblem, WorkloadSpec, requested_name},
     injection::{
         gateway::{pod_spec, reserved_ports},
         mutate::short_digest,
@@ -28,28 +26,22 @@ use crate::{
 
 /// The Kubernetes limit for a label value.
 const MAX_LABEL_BYTES: usize = 63;
-/// A higher number of replicas is rejected as a mistake.
-const MAX_REPLICAS: u16 = 1000;
 /// Time for kube-proxy to route to a new pod before a rollout stops an old one.
 const MIN_READY_SECONDS: u32 = 2;
 /// The Deployment controller would keep reverting annotations with this prefix.
 const DEPLOYMENT_PREFIX: &str = "deployment.kubernetes.io/";
-const SERVICE_TYPES: [(ServiceType, &str); 3] = [
-    (ServiceType::LoadBalancer, "LoadBalancer"),
-    (ServiceType::NodePort, "NodePort"),
-    (ServiceType::ClusterIp, "ClusterIP"),
-];
 
 /// The desired objects of a Gateway.
 #[derive(Debug)]
 pub(super) struct Workload {
     pub(super) name: String,
     pub(super) account: Value,
-    pub(super) service: Value,
-    /// Without the fields that depend on existing objects.
+    pub(super) budget: Value,
+    /// These two lack the fields that depend on existing objects.
+    service: Value,
     deployment: Value,
-    initial_replicas: i32,
-    replica_range: RangeInclusive<i32>,
+    pub(super) service_settings: ServiceSettings,
+    replicas: Replicas,
 }
 
 impl Workload {
@@ -70,21 +62,33 @@ impl Workload {
         Ok(Self {
             name: spec.name.clone(),
             account: with_digest(account),
-            service: with_digest(builder.service()?),
+            budget: with_digest(builder.budget()),
+            service: builder.service(),
             deployment: with_digest(builder.deployment()?),
-            initial_replicas: config.gateway_api.replicas.into(),
-            replica_range: replica_range(&builder.settings, &config.gateway_api)?,
+            service_settings: ServiceSettings::read(
+                spec,
+                &builder.settings,
+                &config.gateway_api,
+                builder.selector(),
+            )
+            .map_err(invalid_annotation)?,
+            replicas: Replicas::read(&builder.settings, &config.gateway_api)
+                .map_err(invalid_annotation)?,
         })
     }
 
-    /// Returns the Deployment. It keeps the existing number of replicas if that is within range,
-    /// so that an autoscaler can change it.
+    pub(super) fn service(&self, existing: &Objects) -> Value {
+        let mut service = self.service.clone();
+        service["spec"] = json!(self.service_settings.spec(existing.service.as_deref()));
+        with_digest(service)
+    }
+
     pub(super) fn deployment(&self, existing: &Objects) -> Value {
         let mut deployment = self.deployment.clone();
-        let replicas = existing.deployment.as_ref().and_then(|it| it.spec.as_ref()?.replicas);
-        let (min, max) = (*self.replica_range.start(), *self.replica_range.end());
+        deployment["metadata"]["annotations"][GATEWAY_CONFIGURED_REPLICAS] =
+            self.replicas.configured.to_string().into();
         let spec = &mut deployment["spec"];
-        spec["replicas"] = replicas.unwrap_or(self.initial_replicas).clamp(min, max).into();
+        spec["replicas"] = self.replicas.count(existing.deployment.as_deref()).into();
         // Deleting a ServiceAccount invalidates the tokens of its pods, so they must be replaced.
         if let Some(uid) = existing.account.as_ref().and_then(|it| it.metadata.uid.as_deref()) {
             spec["template"]["metadata"]["annotations"][GATEWAY_ACCOUNT_UID] = uid.into();
@@ -94,11 +98,7 @@ impl Workload {
 }
 
 fn check_spec(spec: &WorkloadSpec, config: &Config) -> Result<(), WorkloadProblem> {
-    if spec.name == "default" {
-        return Err(WorkloadProblem::NoResources(
-            "a gateway cannot use the ServiceAccount \"default\": rename the Gateway".to_owned(),
-        ));
-    }
+    requested_name(&spec.gateway_annotations).map_err(invalid_annotation)?;
     let labels = spec.labels.keys().filter(|key| mesh_setting(key).is_some());
     let annotations = spec.annotations.keys().filter(|key| is_reserved_annotation(key));
     if let Some(key) = labels.chain(annotations).next() {
@@ -131,26 +131,6 @@ fn is_reserved_annotation(key: &str) -> bool {
 
 fn invalid_annotation(error: impl std::fmt::Display) -> WorkloadProblem {
     WorkloadProblem::InvalidParameters(format!("annotation {error}"))
-}
-
-fn replica_range(
-    settings: &Pairs,
-    defaults: &GatewayApi,
-) -> Result<RangeInclusive<i32>, WorkloadProblem> {
-    let count = |text: &str| text.parse::<u16>().ok().filter(|count| *count <= MAX_REPLICAS);
-    let fixed = annotations::parse(settings, GATEWAY_REPLICAS, "a number from 0 to 1000", count);
-    let fixed = fixed.map_err(invalid_annotation)?;
-    let min = fixed.or(defaults.min_replicas).unwrap_or(defaults.replicas);
-    let max = fixed.or(defaults.max_replicas).unwrap_or(defaults.replicas.max(min));
-    Ok(i32::from(min.min(max))..=i32::from(max))
-}
-
-fn service_type(settings: &Pairs, default: ServiceType) -> Result<&'static str, InvalidValue> {
-    let by_name = |text: &str| SERVICE_TYPES.into_iter().find(|(_, name)| *name == text);
-    let expected = "LoadBalancer, NodePort or ClusterIP";
-    let annotated = annotations::parse(settings, GATEWAY_SERVICE_TYPE, expected, by_name)?;
-    let chosen = annotated.or(SERVICE_TYPES.into_iter().find(|(type_, _)| *type_ == default));
-    Ok(chosen.expect("the table lists every type").1)
 }
 
 /// Adds a digest of the object. Without it, a comparison would miss the removal of a field.
@@ -210,10 +190,24 @@ impl Builder<'_> {
         })
     }
 
-    fn service(&self) -> Result<Value, WorkloadProblem> {
+    fn budget(&self) -> Value {
+        let mut budget = self.object(
+            "policy/v1",
+            "PodDisruptionBudget",
+            self.labels(),
+            self.spec.annotations.clone(),
+        );
+        // The workload's own name stays free for a budget of the user.
+        budget["metadata"]["name"] = format!("lictor-gateway-{}", self.spec.name).into();
+        budget["spec"] = json!({
+            "maxUnavailable": 1, "unhealthyPodEvictionPolicy": "AlwaysAllow",
+            "selector": {"matchLabels": self.selector()},
+        });
+        budget
+    }
+
+    fn service(&self) -> Value {
         let defaults = &self.config.gateway_api;
-        let type_ =
-            service_type(&self.settings, defaults.service_type).map_err(invalid_annotation)?;
         let mut labels = self.labels();
         // Keeps the Service's cluster IP out of the mesh, because a gateway accepts no mTLS.
         labels.insert(format!("{LICTOR_PREFIX}{SERVICE_IGNORE}"), "true".to_owned());
@@ -221,17 +215,7 @@ impl Builder<'_> {
         copied.retain(|key, _| defaults.copied_annotations.contains(key));
         let mut annotations = defaults.service_annotations.clone();
         annotations.extend(copied.into_iter().chain(self.spec.annotations.clone()));
-        let ports = self.spec.ports.iter().map(|port| {
-            let name = format!("port-{port}");
-            json!({"name": name, "protocol": "TCP", "port": port, "targetPort": port})
-        });
-        let ports: Vec<Value> = ports.collect();
-        let mut service = self.object("v1", "Service", labels, annotations);
-        service["spec"] = json!({
-            "type": type_, "ipFamilyPolicy": "PreferDualStack", "selector": self.selector(),
-            "ports": ports,
-        });
-        Ok(service)
+        self.object("v1", "Service", labels, annotations)
     }
 
     fn deployment(&self) -> Result<Value, WorkloadProblem> {

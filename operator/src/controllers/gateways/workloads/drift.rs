@@ -36,7 +36,7 @@ impl Applied {
 
     pub(super) fn is_workload_outdated(&self, workload: &Workload, existing: &Objects) -> bool {
         self.is_outdated(&workload.account, existing.account.as_deref())
-            || self.is_outdated(&workload.service, existing.service.as_deref())
+            || self.is_outdated(&workload.service(existing), existing.service.as_deref())
             || self.is_outdated(&workload.deployment(existing), existing.deployment.as_deref())
     }
 }

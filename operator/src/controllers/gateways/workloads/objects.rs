@@ -1,11 +1,12 @@
 //! Caches the objects of Gateways, and decides which Gateway owns an object.
 
-use std::sync::Arc;
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use k8s_openapi::{
     api::{
         apps::v1::Deployment,
         core::v1::{Service, ServiceAccount},
+        policy::v1::PodDisruptionBudget,
     },
     apimachinery::pkg::apis::meta::v1::OwnerReference,
 };
@@ -33,6 +34,8 @@ pub(super) struct Objects {
     pub(super) account: Option<Arc<ServiceAccount>>,
     pub(super) service: Option<Arc<Service>>,
     pub(super) deployment: Option<Arc<Deployment>>,
+    /// Set only for a deletion.
+    pub(super) budget: Option<Arc<PodDisruptionBudget>>,
 }
 
 impl Objects {
@@ -69,6 +72,8 @@ pub(super) struct Stores {
     pub(super) accounts: Store<ServiceAccount>,
     pub(super) services: Store<Service>,
     pub(super) deployments: Store<Deployment>,
+    /// Includes the budgets of others, which may select the same pods.
+    pub(super) budgets: Store<PodDisruptionBudget>,
 }
 
 impl Stores {
@@ -78,6 +83,7 @@ impl Stores {
             accounts: reflect(tasks, Api::all(client.clone()), labeled(), changed),
             services: reflect(tasks, Api::all(client.clone()), labeled(), changed),
             deployments: reflect(tasks, Api::all(client.clone()), labeled(), changed),
+            budgets: reflect(tasks, Api::all(client.clone()), watcher::Config::default(), changed),
         }
     }
 
@@ -86,6 +92,42 @@ impl Stores {
         self.accounts.wait_until_ready().await.is_ok()
             && self.services.wait_until_ready().await.is_ok()
             && self.deployments.wait_until_ready().await.is_ok()
+            && self.budgets.wait_until_ready().await.is_ok()
+    }
+
+    pub(super) fn budgets_by_namespace(&self) -> BTreeMap<String, Vec<Arc<PodDisruptionBudget>>> {
+        let mut found = BTreeMap::<String, Vec<_>>::new();
+        for budget in self.budgets.state() {
+            found
+                .entry(budget.metadata.namespace.clone().unwrap_or_default())
+                .or_default()
+                .push(budget);
+        }
+        found
+    }
+
+    /// Returns the name of each Gateway's existing objects. The name with the most objects wins,
+    /// and then the oldest, because users copy objects with their owner references.
+    pub(super) fn names(&self, wanted: &ObjectMap<WorkloadSpec>) -> ObjectMap<String> {
+        let mut found = Vec::new();
+        let mut add = |meta: &ObjectMeta| {
+            let (gateway, name) =
+                ((meta.namespace.clone()?, owning_gateway(meta)?.to_owned()), meta.name.clone()?);
+            let spec = wanted.get(&gateway)?;
+            // A recreated Gateway may ask for another name than its predecessor had.
+            let is_usable = controller(meta).is_some_and(|it| it.uid == spec.gateway_uid)
+                || name == spec.name
+                || spec.fallback_names.contains(&name);
+            let count = self.objects(&gateway, &name).metadata().count();
+            is_usable.then(|| {
+                found.push((count, Reverse(meta.creation_timestamp.clone()), gateway, name))
+            })
+        };
+        self.accounts.state().iter().for_each(|it| _ = add(&it.metadata));
+        self.services.state().iter().for_each(|it| _ = add(&it.metadata));
+        self.deployments.state().iter().for_each(|it| _ = add(&it.metadata));
+        found.sort();
+        found.into_iter().map(|(.., gateway, name)| (gateway, name)).collect()
     }
 
     /// Returns the objects named `name` that belong to `gateway`.
@@ -98,6 +140,7 @@ impl Stores {
             account: account.filter(|it| is_own(&it.metadata)),
             service: service.filter(|it| is_own(&it.metadata)),
             deployment: deployment.filter(|it| is_own(&it.metadata)),
+            budget: None,
         }
     }
 
@@ -123,6 +166,11 @@ impl Stores {
         for deployment in self.deployments.state() {
             if let Some(gateway) = unwanted_gateway(&deployment.metadata) {
                 found.entry(gateway).or_default().deployment = Some(deployment);
+            }
+        }
+        for budget in self.budgets.state() {
+            if let Some(gateway) = unwanted_gateway(&budget.metadata) {
+                found.entry(gateway).or_default().budget = Some(budget);
             }
         }
         found

@@ -26,10 +26,22 @@ pub(super) fn observe(
 ) -> WorkloadState {
     let addresses = objects.service.as_deref().map(addresses).unwrap_or_default();
     let problem = problem.or_else(|| find_problem(namespace, name, objects, !addresses.is_empty()));
-    WorkloadState { addresses, problem }
+    let rollout_problem = objects.deployment.as_deref().and_then(|it| {
+        let cause =
+            message(it, "ReplicaFailure", "True").or(message(it, "Progressing", "False"))?;
+        Some(format!("Deployment {name:?} cannot add or replace pods: {cause}"))
+    });
+    let name = objects.metadata().next().map(|_| name.to_owned());
+    WorkloadState { name, rollout_problem, addresses, problem }
 }
 
-fn addresses(service: &Service) -> Vec<String> {
+fn message<'a>(deployment: &'a Deployment, type_: &str, value: &str) -> Option<&'a str> {
+    let mut conditions = deployment.status.as_ref()?.conditions.iter().flatten();
+    let condition = conditions.find(|it| it.type_ == type_ && it.status == value)?;
+    Some(prefix(condition.message.as_deref().unwrap_or_default(), MAX_MESSAGE_BYTES))
+}
+
+pub(super) fn addresses(service: &Service) -> Vec<String> {
     if service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) != Some("LoadBalancer") {
         return cluster_ips(service).map(|address| address.to_string()).collect();
     }
@@ -75,19 +87,17 @@ fn pod_problem(namespace: &str, name: &str, deployment: &Deployment) -> Option<W
         return None;
     }
     if deployment.spec.as_ref().and_then(|spec| spec.replicas) == Some(0) {
-        let message = format!("Deployment {name:?} has 0 replicas: raise the Gateway's replicas");
+        let message =
+            format!("Deployment {name:?} has 0 replicas: scale it up, or raise gateway-replicas");
         return Some(WorkloadProblem::Pending(message));
     }
-    let conditions = status.and_then(|it| it.conditions.as_deref()).unwrap_or_default();
-    let message = |type_: &str, value: &str| {
-        let condition = conditions.iter().find(|it| it.type_ == type_ && it.status == value)?;
-        Some(prefix(condition.message.as_deref().unwrap_or_default(), MAX_MESSAGE_BYTES))
-    };
-    if let Some(message) = message("ReplicaFailure", "True") {
+    if let Some(message) = message(deployment, "ReplicaFailure", "True") {
         let message = format!("Deployment {name:?} cannot create pods: {message}");
         return Some(WorkloadProblem::NoResources(message));
     }
-    let cause = message("Progressing", "False").map(|it| format!(" ({it})")).unwrap_or_default();
+    let cause = message(deployment, "Progressing", "False")
+        .map(|it| format!(" ({it})"))
+        .unwrap_or_default();
     Some(WorkloadProblem::Pending(format!(
         "no pod of Deployment {name:?} is ready{cause}; for details, run: kubectl -n {namespace} \
          describe pods {name}-"
@@ -105,7 +115,7 @@ mod tests {
 
     fn observed(service: Value, status: Value) -> WorkloadState {
         let deployment = Some(decode(json!({"status": status})));
-        let objects = Objects { account: None, service: Some(decode(service)), deployment };
+        let objects = Objects { service: Some(decode(service)), deployment, ..Objects::default() };
         observe(&gateway("edge"), "edge", &objects, None)
     }
 

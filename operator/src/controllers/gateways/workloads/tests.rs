@@ -15,7 +15,6 @@ use tokio_util::sync::DropGuard;
 
 use super::{
     fixtures::{gateway, spec},
-    objects::Objects,
     *,
 };
 use crate::controllers::api_server;
@@ -23,6 +22,7 @@ use crate::controllers::api_server;
 const ACCOUNT: &str = "serviceaccounts/edge";
 const SERVICE: &str = "services/edge";
 const DEPLOYMENT: &str = "deployments/edge";
+const BUDGET: &str = "poddisruptionbudgets/lictor-gateway-edge";
 
 /// The state of the fake API server. A write does not change the objects.
 #[derive(Default)]
@@ -39,8 +39,8 @@ impl Cluster {
         let workload = Workload::build(&gateway("edge"), &spec("edge"), &Config::for_tests());
         let workload = workload.unwrap();
         let deployment = workload.deployment(&Objects::default());
-        let all =
-            [(ACCOUNT, workload.account), (SERVICE, workload.service), (DEPLOYMENT, deployment)];
+        let service = workload.service(&Objects::default());
+        let all = [(ACCOUNT, workload.account), (SERVICE, service), (DEPLOYMENT, deployment)];
         Self { objects: all.map(|(path, it)| (path.to_owned(), it)).into(), writes: Vec::new() }
     }
 
@@ -68,7 +68,7 @@ impl Cluster {
         K::DynamicType: Default + Eq + Hash + Clone,
     {
         let (store, mut writer) = reflector::store::<K>();
-        if let Some(object) = self.objects.get(path) {
+        for (_, object) in self.objects.iter().filter(|(it, _)| it.starts_with(path)) {
             writer.apply_watcher_event(&Event::Apply(
                 serde_json::from_value(object.clone()).unwrap(),
             ));
@@ -90,6 +90,7 @@ impl Harness {
             accounts: cluster.store(ACCOUNT),
             services: cluster.store(SERVICE),
             deployments: cluster.store(DEPLOYMENT),
+            budgets: cluster.store("poddisruptionbudgets"),
         };
         let cluster = Arc::new(Mutex::new(cluster));
         let served = Arc::clone(&cluster);
@@ -97,7 +98,8 @@ impl Harness {
             served.lock().unwrap().respond(request.method().as_str(), request.uri().path())
         })
         .await;
-        let controller = Controller::new(&*context, stores);
+        let controller =
+            Controller { naming_delay: Duration::ZERO, ..Controller::new(&*context, stores) };
         Self { controller, cluster, owners: Owners::new(), _server: server }
     }
 
@@ -133,7 +135,7 @@ async fn applies_only_outdated_objects_and_only_once() {
     }});
     let cases: [(&str, Value, &[&str]); 5] = [
         (DEPLOYMENT, foreign_fields, &[]),
-        (DEPLOYMENT, json!({"spec": {"replicas": 9}}), &[DEPLOYMENT]),
+        (DEPLOYMENT, json!({"spec": {"minReadySeconds": 9}}), &[DEPLOYMENT]),
         (SERVICE, json!({"spec": {"selector": {"app": "web"}}}), &[SERVICE]),
         (SERVICE, json!({"metadata": {"labels": null}}), &[SERVICE]),
         (ACCOUNT, json!({"metadata": {"ownerReferences": null}}), &[ACCOUNT]),
@@ -156,8 +158,10 @@ async fn removed_annotation_and_recreated_gateway_are_applied() {
     let annotations = BTreeMap::from([("team".to_owned(), "web".to_owned())]);
     let former = WorkloadSpec { annotations, ..spec("edge") };
     let former = Workload::build(&gateway("edge"), &former, &Config::for_tests()).unwrap();
-    let mut harness =
-        Harness::start(Cluster::with_workload().edited(SERVICE, former.service)).await;
+    let mut harness = Harness::start(
+        Cluster::with_workload().edited(SERVICE, former.service(&Objects::default())),
+    )
+    .await;
     assert_eq!(harness.pass(&[spec("edge")]).await.0, requests("PATCH", &[SERVICE]));
 }
 
@@ -188,8 +192,12 @@ async fn deletes_unwanted_objects_unless_orphaned() {
 #[tokio::test]
 async fn gateway_without_ports_keeps_its_objects() {
     let mut harness = Harness::start(Cluster::with_workload()).await;
-    let wanted = ObjectMap::from([(gateway("edge"), WorkloadSpec::default())]);
-    assert_eq!(harness.controller.reconcile(&wanted, None), ObjectMap::new());
+    let wanted =
+        ObjectMap::from([(gateway("edge"), WorkloadSpec { ports: Vec::new(), ..spec("edge") })]);
+    assert_eq!(
+        harness.controller.reconcile(&wanted, None)[&gateway("edge")].name.as_deref(),
+        Some("edge")
+    );
     assert!(harness.controller.jobs.is_empty());
 }
 
@@ -219,4 +227,51 @@ async fn service_name_of_another_owner_creates_nothing() {
     }
     harness.owners.insert("*.shop".to_owned(), "shop".to_owned());
     assert_eq!(harness.pass(&[spec("edge")]).await.0.len(), 3, "edge.shop is free");
+}
+
+#[tokio::test]
+async fn only_a_new_gateway_takes_a_fallback_name() {
+    let application = || Cluster::default().edited(SERVICE, json!({"metadata": {"name": "edge"}}));
+    let mut copy = Cluster::with_workload().objects[SERVICE].clone();
+    copy["metadata"]["name"] = "edge-gateway".into();
+    for (cluster, is_name_reserved, expected) in [
+        (Cluster::default(), false, Some("PATCH serviceaccounts/edge")),
+        (Cluster::default(), true, Some("PATCH serviceaccounts/edge-gateway")),
+        (application(), false, Some("PATCH serviceaccounts/edge-gateway")),
+        (Cluster::with_workload(), true, None),
+        (Cluster::with_workload().edited("services/edge-gateway", copy), false, None),
+    ] {
+        let spec = WorkloadSpec {
+            is_name_reserved,
+            fallback_names: vec!["edge-gateway".into()],
+            ..spec("edge")
+        };
+        let (writes, _) = Harness::start(cluster).await.pass(&[spec]).await;
+        assert_eq!(writes.first().map(String::as_str), expected);
+    }
+}
+
+#[tokio::test]
+async fn several_replicas_have_exactly_one_budget() {
+    let own =
+        Workload::build(&gateway("edge"), &spec("edge"), &Config::for_tests()).unwrap().budget;
+    for (replicas, has_own, selected, expected) in [
+        (1, false, "other", None),
+        (2, false, "other", Some("PATCH")),
+        (2, true, "other", None),
+        (1, true, "other", Some("DELETE")),
+        (2, false, "edge", None),
+        (2, true, "edge", Some("DELETE")),
+    ] {
+        let of_user = json!({
+            "metadata": {"name": "edge", "namespace": "shop"},
+            "spec": {"selector": {"matchLabels": {"gateway.networking.k8s.io/gateway-name": selected}}},
+        });
+        let mut cluster = Cluster::with_workload()
+            .edited(DEPLOYMENT, json!({"spec": {"replicas": replicas}}))
+            .edited("poddisruptionbudgets/edge", of_user);
+        cluster.objects.extend(has_own.then(|| (BUDGET.to_owned(), own.clone())));
+        let (writes, _) = Harness::start(cluster).await.pass(&[spec("edge")]).await;
+        assert_eq!(writes, expected.map(|it| requests(it, &[BUDGET])).unwrap_or_default());
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::{fmt::Debug, sync::Arc, time::Duration};
 
-use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::{NamespaceResourceScope, api::policy::v1::PodDisruptionBudget};
 use kube::{
     Api, Client, Resource, ResourceExt as _,
     api::{DeleteParams, Patch, PatchParams, Preconditions},
@@ -25,14 +25,21 @@ const JOB_TIMEOUT: Duration = Duration::from_secs(40);
 const MAX_MESSAGE_BYTES: usize = 1024;
 
 pub(super) enum Job {
-    Apply(Box<Workload>),
+    /// Applies the first workload whose name is free.
+    Apply(Vec<Workload>),
+    ApplyBudget {
+        name: String,
+        desired: Value,
+        existing: Option<Arc<PodDisruptionBudget>>,
+    },
     Delete(Objects),
 }
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WriteError {
     #[error(
-        "{kind} {name:?} already exists and does not belong to this Gateway: rename the Gateway"
+        "{kind} {name:?} already exists and does not belong to this Gateway: recreate the \
+         Gateway with a free name in the annotation lictor.dev/gateway-workload-name"
     )]
     Foreign { kind: &'static str, name: String },
     #[error("failed to {verb} {kind} {name:?}: {message}")]
@@ -88,15 +95,16 @@ impl Job {
         applied: &mut Applied,
     ) -> Result<(), WriteError> {
         let mut writer = Writer { client, namespace, applied };
-        let result = match &self {
-            Self::Apply(workload) => {
-                timeout(JOB_TIMEOUT, Box::pin(writer.apply_all(gateway, workload))).await
-            }
-            Self::Delete(objects) => {
-                timeout(JOB_TIMEOUT, Box::pin(writer.delete_all(objects))).await
+        let work = async {
+            match self {
+                Self::Apply(workloads) => writer.apply_first_free(gateway, &workloads).await,
+                Self::ApplyBudget { name, desired, mut existing } => {
+                    writer.apply(&name, desired, &mut existing).await
+                }
+                Self::Delete(objects) => writer.delete_all(&objects).await,
             }
         };
-        result.unwrap_or(Err(WriteError::Timeout))
+        timeout(JOB_TIMEOUT, Box::pin(work)).await.unwrap_or(Err(WriteError::Timeout))
     }
 }
 
@@ -111,6 +119,21 @@ impl Writer<'_> {
         Api::namespaced(self.client.clone(), self.namespace)
     }
 
+    async fn apply_first_free(
+        &mut self,
+        gateway: &str,
+        workloads: &[Workload],
+    ) -> Result<(), WriteError> {
+        let mut result = Ok(());
+        for workload in workloads {
+            result = Box::pin(self.apply_all(gateway, workload)).await;
+            if !matches!(result, Err(WriteError::Foreign { .. })) {
+                break;
+            }
+        }
+        result
+    }
+
     /// Reads all three objects before any write, because the caches lack those of other owners.
     async fn apply_all(&mut self, gateway: &str, workload: &Workload) -> Result<(), WriteError> {
         let name = workload.name.as_str();
@@ -118,6 +141,7 @@ impl Writer<'_> {
             account: self.get(name).await?,
             service: self.get(name).await?,
             deployment: self.get(name).await?,
+            budget: None,
         };
         let foreign = objects.metadata().find(|(_, meta)| owning_gateway(meta) != Some(gateway));
         if let Some((kind, _)) = foreign {
@@ -125,7 +149,7 @@ impl Writer<'_> {
         }
         self.apply(name, workload.account.clone(), &mut objects.account).await?;
         // A rejected Service, for example over a quota, must not block an upgrade of the pods.
-        let service = self.apply(name, workload.service.clone(), &mut objects.service).await;
+        let service = self.apply(name, workload.service(&objects), &mut objects.service).await;
         let deployment = workload.deployment(&objects);
         service.and(self.apply(name, deployment, &mut objects.deployment).await)
     }
@@ -162,7 +186,7 @@ impl Writer<'_> {
         let service = self.delete(objects.service.as_deref()).await;
         let deployment = self.delete(objects.deployment.as_deref()).await;
         let account = self.delete(objects.account.as_deref()).await;
-        service.and(deployment).and(account)
+        service.and(deployment).and(account).and(self.delete(objects.budget.as_deref()).await)
     }
 
     async fn delete<K: Kind>(&self, object: Option<&K>) -> Result<(), WriteError> {

@@ -95,3 +95,22 @@ async fn gateway_label_alone_registers_nothing() {
         assert_eq!(registered_instances(&servers), [], "{extra}");
     }
 }
+
+#[tokio::test]
+async fn application_does_not_get_the_name_of_a_gateway() {
+    let (servers, config) = (MemoryServers::default(), gateway_config());
+    let application = gateway_pod(
+        "shop",
+        json!({
+            "metadata": {"labels": {"lictor.dev/connect-inject-status": "injected"}, "annotations": null},
+            "spec": {"containers": [{"name": "app"}], "initContainers": [{"name": "lictor-sidecar"}]},
+        }),
+    );
+    let mut service = Service::clone(&selecting_service("shop", "edge", &[80]));
+    service.metadata.annotations = Some([("lictor.dev/gateway".into(), "edge".into())].into());
+    let notices = Leader::of(&servers, &config)
+        .reconcile(vec![application], &[service.into()], all_namespaces())
+        .await;
+    assert_eq!(registered_instances(&servers), []);
+    assert!(notices.iter().any(|it| it.note.contains("belongs to the Gateway")), "{notices:?}");
+}

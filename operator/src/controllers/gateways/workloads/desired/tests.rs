@@ -35,7 +35,8 @@ fn service_selects_a_restricted_gateway_pod_and_stays_outside_the_mesh() {
     assert_eq!(template["spec"]["terminationGracePeriodSeconds"], 40);
 
     template["metadata"]["namespace"] = "shop".into();
-    let (pod, service) = (decode::<Pod>(template), decode::<Service>(workload.service));
+    let (pod, service) =
+        (decode::<Pod>(template), decode::<Service>(workload.service(&Objects::default())));
     assert!(pod::is_gateway(&pod) && pod::matches_selector(&service, &pod));
     assert_eq!(pod::target_ports(&pod, &service).collect::<Vec<_>>(), [80, 443]);
     assert_eq!(Naming::Plain.addressed_name_and_namespace(&service), None);
@@ -76,7 +77,7 @@ fn infrastructure_reaches_every_object_but_keeps_the_selector() {
     let workload = build(&WorkloadSpec { labels, annotations, ..spec("edge") });
     let deployment = workload.deployment(&Objects::default());
     let template = &deployment["spec"]["template"];
-    for object in [&workload.account, &workload.service, &deployment, template] {
+    for object in [&workload.account, &workload.service, &workload.budget, &deployment, template] {
         let meta = &object["metadata"];
         assert_eq!(meta["labels"]["team"], "web");
         assert_eq!(meta["labels"][GATEWAY_NAME_LABEL], "edge");
@@ -87,7 +88,10 @@ fn infrastructure_reaches_every_object_but_keeps_the_selector() {
 #[test]
 fn long_gateway_name_is_no_label_value() {
     let workload = Workload::build(&gateway(&"a".repeat(64)), &spec("a-1f"), &Config::for_tests());
-    assert_eq!(workload.unwrap().service["spec"]["selector"][GATEWAY_NAME_LABEL], "a-1f");
+    assert_eq!(
+        workload.unwrap().service(&Objects::default())["spec"]["selector"][GATEWAY_NAME_LABEL],
+        "a-1f"
+    );
 }
 
 #[test]
@@ -98,6 +102,12 @@ fn invalid_settings_are_named() {
         (annotated("gateway-replicas", "1001"), "gateway-replicas: \"1001\""),
         (annotated("gateway-service-type", "Headless"), "gateway-service-type: \"Headless\""),
         (annotated("sidecar-proxy-cpu-limit", "fast"), "cpu-limit: \"fast\""),
+        (annotated("gateway-workload-name", "Edge"), "workload-name: \"Edge\""),
+        (annotated("gateway-source-ranges", "10.0.0.0/8,office"), "a list of networks"),
+        (annotated("gateway-node-ports", "81:30080"), "a list of listener ports"),
+        (annotated("gateway-node-ports", "80:30080,80:30081"), "a list of listener ports"),
+        (annotated("gateway-external-traffic-policy", "local"), "Cluster or Local"),
+        (annotated("gateway-shutdown-delay-seconds", "5s"), "from 0 to 3600"),
         (WorkloadSpec { annotations: identity, ..spec("edge") }, "connect-service\" is reserved"),
         (WorkloadSpec { labels: status, ..spec("edge") }, "inject-status\" is reserved"),
         (WorkloadSpec { ports: vec![80, 20200], ..spec("edge") }, "port 20200"),
@@ -105,5 +115,58 @@ fn invalid_settings_are_named() {
         let problem = Workload::build(&gateway("edge"), &spec, &Config::for_tests()).unwrap_err();
         let WorkloadProblem::InvalidParameters(message) = &problem else { panic!("{problem:?}") };
         assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn scaling_stays_until_the_setting_changes() {
+    for (applied, replicas, expected) in [("1", 4, 4), ("1", 0, 0), ("3", 4, 1)] {
+        let metadata = json!({"annotations": {GATEWAY_CONFIGURED_REPLICAS: applied}});
+        let deployment =
+            Some(decode(json!({"metadata": metadata, "spec": {"replicas": replicas}})));
+        let deployment = build(&spec("edge")).deployment(&Objects { deployment, ..<_>::default() });
+        assert_eq!(deployment["spec"]["replicas"], expected);
+    }
+}
+
+#[test]
+fn annotations_configure_the_service_unless_its_type_lacks_the_field() {
+    for (name, value, field, expected) in [
+        ("load-balancer-class", "a.test/b", "/spec/loadBalancerClass", json!("a.test/b")),
+        ("external-traffic-policy", "Local", "/spec/externalTrafficPolicy", json!("Local")),
+        (
+            "source-ranges",
+            "10.0.0.0/8, fd00::/8",
+            "/spec/loadBalancerSourceRanges",
+            json!(["10.0.0.0/8", "fd00::/8"]),
+        ),
+        ("node-ports", "443:30443", "/spec/ports/1/nodePort", json!(30443)),
+    ] {
+        let mut spec = annotated(&format!("gateway-{name}"), value);
+        assert_eq!(build(&spec).service(&Objects::default()).pointer(field), Some(&expected));
+        spec.gateway_annotations.extend(pairs("lictor.dev/gateway-service-type", "ClusterIP"));
+        assert!(Workload::build(&gateway("edge"), &spec, &Config::for_tests()).is_err(), "{name}");
+    }
+}
+
+#[test]
+fn existing_load_balancer_keeps_its_class_and_its_pinned_address() {
+    let addresses = vec![[192, 0, 2, 1].into()];
+    let workload =
+        build(&WorkloadSpec { addresses, ..annotated("gateway-load-balancer-class", "new") });
+    let pinned = Some("192.0.2.1");
+    for (assigned, requested, expected) in
+        [("192.0.2.1", None, None), ("192.0.2.1", pinned, pinned), ("192.0.2.2", None, pinned)]
+    {
+        let service = decode::<Service>(json!({
+            "spec": {"type": "LoadBalancer", "loadBalancerClass": "old", "loadBalancerIP": requested},
+            "status": {"loadBalancer": {"ingress": [{"ip": assigned}]}},
+        }));
+        let spec = workload.service_settings.spec(Some(&service));
+        assert_eq!(
+            (spec.load_balancer_ip.as_deref(), spec.load_balancer_class.as_deref()),
+            (expected, Some("old"))
+        );
+        assert!(workload.service_settings.unapplied(Some(&service)).is_some());
     }
 }

@@ -1,0 +1,69 @@
+//! Corrects the statuses once, after the Gateway API is turned off or lictor is uninstalled.
+
+use std::{collections::BTreeMap, convert::identity, fmt::Debug};
+
+use kube::{Api, Client, Resource, api::ListParams, core::ApiResource};
+use serde::de::DeserializeOwned;
+
+use super::{
+    discovery::{CLASS_KIND, PAGE_SIZE, discover},
+    statuses::{plan, send_all},
+    view::{CacheOf, View},
+};
+use crate::{
+    gateway_api::{Route, retired_statuses},
+    watch::cache::object_key,
+};
+
+const KINDS: [&str; 5] = [CLASS_KIND, "Gateway", "HTTPRoute", "GRPCRoute", "TCPRoute"];
+/// A write is lost if its object has changed since the list.
+const MAX_ROUNDS: usize = 5;
+
+pub async fn retire_statuses(client: &Client) -> Result<(), kube::Error> {
+    let resources = discover(client, &KINDS).await?;
+    for _ in 0..MAX_ROUNDS {
+        let served =
+            KINDS.into_iter().filter_map(|kind| Some((kind, resources.get(kind)?.clone())));
+        let view = &mut View { resources: served.collect(), ..View::default() };
+        list(client, view, CLASS_KIND, |it| &mut it.classes, identity).await?;
+        list(client, view, "Gateway", |it| &mut it.gateways, identity).await?;
+        list(client, view, "HTTPRoute", |it| &mut it.http_routes, Route::from_http).await?;
+        list(client, view, "GRPCRoute", |it| &mut it.grpc_routes, Route::from_grpc).await?;
+        list(client, view, "TCPRoute", |it| &mut it.tcp_routes, Route::from_tcp).await?;
+        let routes = [&view.http_routes, &view.grpc_routes, &view.tcp_routes].map(|it| &it.known);
+        let outputs = retired_statuses(&view.classes.known, &view.gateways.known, routes);
+        let mut attempts = BTreeMap::new();
+        while let Some(writes) =
+            Some(plan(view, &outputs, &mut attempts)).filter(|it| !it.is_empty())
+        {
+            send_all(client, writes).await?;
+        }
+        if attempts.is_empty() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn list<K, V>(
+    client: &Client,
+    view: &mut View,
+    kind: &str,
+    cache: CacheOf<V>,
+    keep: fn(K) -> V,
+) -> Result<(), kube::Error>
+where
+    K: Resource<DynamicType = ApiResource> + Clone + Debug + DeserializeOwned,
+{
+    let Some(resource) = view.resources.get(kind) else { return Ok(()) };
+    let (api, mut parameters) =
+        (Api::<K>::all_with(client.clone(), resource), ListParams::default().limit(PAGE_SIZE));
+    loop {
+        let page = api.list(&parameters).await?;
+        cache(view).known.extend(page.items.into_iter().map(|it| (object_key(&it), keep(it))));
+        parameters.continue_token = page.metadata.continue_.filter(|it| !it.is_empty());
+        if parameters.continue_token.is_none() {
+            return Ok(());
+        }
+    }
+}

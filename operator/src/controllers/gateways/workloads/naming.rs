@@ -1,0 +1,49 @@
+//! Lists the names that a Gateway's workload may have. Performs no I/O.
+//!
+//! INVARIANT: the name is also the gateway's identity, so existing objects keep it. An application
+//! gets its identity from a Service or ServiceAccount, so a name without these is free.
+
+use super::desired::Workload;
+use crate::{
+    claims::{self, Naming, Owners},
+    config::Config,
+    gateway_api::{ObjectMap, WorkloadProblem, WorkloadSpec},
+    watch::cache::Key,
+};
+
+/// Returns one workload for each possible name, best first.
+pub(super) fn candidates(
+    gateway: &Key,
+    existing: Option<&String>,
+    wanted: &ObjectMap<WorkloadSpec>,
+    owners: Option<&Owners>,
+    config: &Config,
+) -> Result<Vec<Workload>, WorkloadProblem> {
+    let (spec, namespace) = (&wanted[gateway], &gateway.0);
+    let conflict = |name: &String| name_conflict(namespace, name, owners?, config);
+    let first = existing.or((!spec.is_name_reserved).then_some(&spec.name));
+    first.and_then(conflict).map_or(Ok(()), Err)?;
+    let is_free = |name: &&String| {
+        let mut neighbors = wanted
+            .range((namespace.clone(), String::new())..)
+            .take_while(|(key, _)| key.0 == *namespace);
+        existing.is_none() && conflict(name).is_none() && neighbors.all(|(_, it)| it.name != **name)
+    };
+    let build = |name: &String| {
+        Workload::build(gateway, &WorkloadSpec { name: name.clone(), ..spec.clone() }, config)
+    };
+    first.into_iter().chain(spec.fallback_names.iter().filter(is_free)).map(build).collect()
+}
+
+/// Returns a problem if the pods of the ServiceAccount `account` would get no service name.
+fn name_conflict(
+    namespace: &str,
+    account: &str,
+    owners: &Owners,
+    config: &Config,
+) -> Option<WorkloadProblem> {
+    let naming = Naming::configured(&config.inject).in_namespace(owners, namespace);
+    let service = naming.service(account, namespace);
+    let owner = claims::owner(owners, &service);
+    claims::gateway_name_conflict(&service, namespace, owner).map(WorkloadProblem::NoResources)
+}

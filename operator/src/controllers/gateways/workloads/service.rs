@@ -1,0 +1,153 @@
+//! The settings of a Gateway's Service. Performs no I/O.
+//!
+//! INVARIANT: `spec.addresses` never becomes `externalIPs`. With those, the owner of a Gateway could
+//! intercept the cluster's traffic to any address.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use ipnet::IpNet;
+use k8s_openapi::{
+    api::core::v1::{Service, ServicePort, ServiceSpec},
+    apimachinery::pkg::util::intstr::IntOrString,
+};
+
+use super::state::addresses;
+use crate::{
+    annotations::{self, InvalidValue, Pairs, parse},
+    config::{GatewayApi, ServiceType},
+    contract::{
+        GATEWAY_LOAD_BALANCER_CLASS, GATEWAY_NODE_PORTS, GATEWAY_SERVICE_TYPE,
+        GATEWAY_SOURCE_RANGES, GATEWAY_TRAFFIC_POLICY,
+    },
+    gateway_api::WorkloadSpec,
+};
+
+const LOAD_BALANCER: &str = "LoadBalancer";
+const NODE_PORT: &str = "NodePort";
+const CLUSTER_IP: &str = "ClusterIP";
+
+#[derive(Debug)]
+pub(super) struct ServiceSettings {
+    spec: ServiceSpec,
+    addresses: Vec<IpAddr>,
+}
+
+impl ServiceSettings {
+    pub(super) fn read(
+        workload: &WorkloadSpec,
+        settings: &Pairs,
+        defaults: &GatewayApi,
+        selector: Pairs,
+    ) -> Result<Self, InvalidValue> {
+        let type_ = read_type(settings, defaults.service_type)?;
+        let mut spec = ServiceSpec {
+            type_: Some(type_.to_owned()),
+            ip_family_policy: Some("PreferDualStack".to_owned()),
+            selector: Some(selector),
+            ports: Some(read_ports(settings, &workload.ports)?),
+            ..ServiceSpec::default()
+        };
+        if type_ != CLUSTER_IP {
+            let known = |text: &str| matches!(text, "Cluster" | "Local").then(|| text.to_owned());
+            let policy = parse(settings, GATEWAY_TRAFFIC_POLICY, "Cluster or Local", known)?;
+            spec.external_traffic_policy =
+                policy.or_else(|| defaults.external_traffic_policy.clone());
+        }
+        if type_ == LOAD_BALANCER {
+            let class = annotations::get(settings, GATEWAY_LOAD_BALANCER_CLASS).map(str::to_owned);
+            spec.load_balancer_class = class.or_else(|| defaults.load_balancer_class.clone());
+            let network = |text: &str| Some(text.trim().parse::<IpNet>().ok()?.trunc().to_string());
+            let networks = |text: &str| text.split(',').map(network).collect();
+            let ranges = parse(
+                settings,
+                GATEWAY_SOURCE_RANGES,
+                "a list of networks such as 10.0.0.0/8",
+                networks,
+            )?;
+            let default =
+                Some(defaults.load_balancer_source_ranges.clone()).filter(|it| !it.is_empty());
+            spec.load_balancer_source_ranges = ranges.or(default);
+        }
+        Ok(Self { spec, addresses: workload.addresses.clone() })
+    }
+
+    /// Keeps the immutable fields of `existing`, so that Kubernetes accepts the other changes.
+    pub(super) fn spec(&self, existing: Option<&Service>) -> ServiceSpec {
+        let (mut spec, wanted) = (self.spec.clone(), self.addresses.first().map(IpAddr::to_string));
+        if !is_load_balancer(&spec) {
+            spec.cluster_ip = wanted.filter(|_| existing.is_none());
+            return spec;
+        }
+        let current = existing.and_then(|it| it.spec.as_ref()).filter(|it| is_load_balancer(it));
+        if let Some(current) = current {
+            spec.load_balancer_class.clone_from(&current.load_balancer_class);
+        }
+        // Some providers withdraw an address that both this field and their annotation request.
+        let unrequested =
+            existing.filter(|_| current.is_some_and(|it| it.load_balancer_ip.is_none()));
+        spec.load_balancer_ip =
+            wanted.filter(|ip| unrequested.is_none_or(|it| !addresses(it).contains(ip)));
+        spec
+    }
+
+    /// Returns a message if a setting needs a new Service.
+    pub(super) fn unapplied(&self, existing: Option<&Service>) -> Option<String> {
+        let wanted = self.spec.load_balancer_class.as_ref()?;
+        (self.spec(existing).load_balancer_class.as_ref() != Some(wanted)).then(|| format!(
+            "the class of an existing load balancer cannot change to {wanted:?}: delete the Service, \
+             which releases its address, or restore the setting"
+        ))
+    }
+}
+
+fn is_load_balancer(spec: &ServiceSpec) -> bool {
+    spec.type_.as_deref() == Some(LOAD_BALANCER)
+}
+
+/// Also rejects the annotations that have no effect on the type.
+fn read_type(settings: &Pairs, default: ServiceType) -> Result<&'static str, InvalidValue> {
+    let known =
+        |text: &str| [LOAD_BALANCER, NODE_PORT, CLUSTER_IP].into_iter().find(|it| *it == text);
+    let annotated =
+        parse(settings, GATEWAY_SERVICE_TYPE, "LoadBalancer, NodePort or ClusterIP", known)?;
+    let type_ = annotated.unwrap_or(match default {
+        ServiceType::LoadBalancer => LOAD_BALANCER,
+        ServiceType::NodePort => NODE_PORT,
+        ServiceType::ClusterIp => CLUSTER_IP,
+    });
+    for name in [GATEWAY_LOAD_BALANCER_CLASS, GATEWAY_SOURCE_RANGES] {
+        parse(settings, name, "usable without the Service type LoadBalancer", |_| {
+            (type_ == LOAD_BALANCER).then_some(())
+        })?;
+    }
+    for name in [GATEWAY_TRAFFIC_POLICY, GATEWAY_NODE_PORTS] {
+        parse(settings, name, "usable with the Service type ClusterIP", |_| {
+            (type_ != CLUSTER_IP).then_some(())
+        })?;
+    }
+    Ok(type_)
+}
+
+fn read_ports(settings: &Pairs, ports: &[u16]) -> Result<Vec<ServicePort>, InvalidValue> {
+    let read = |text: &str| {
+        let mut found = BTreeMap::new();
+        for pair in text.split(',') {
+            let (port, node_port) = pair.trim().split_once(':')?;
+            let port =
+                port.parse().ok().filter(|it| ports.contains(it) && !found.contains_key(it))?;
+            found.insert(port, i32::from(node_port.parse::<u16>().ok().filter(|it| *it > 0)?));
+        }
+        Some(found)
+    };
+    let expected = "a list of listener ports with their node ports, such as 80:30080,443:30443";
+    let node_ports = parse(settings, GATEWAY_NODE_PORTS, expected, read)?.unwrap_or_default();
+    let describe = |&port: &u16| ServicePort {
+        name: Some(format!("port-{port}")),
+        protocol: Some("TCP".to_owned()),
+        port: port.into(),
+        target_port: Some(IntOrString::Int(port.into())),
+        node_port: node_ports.get(&port).copied(),
+        app_protocol: None,
+    };
+    Ok(ports.iter().map(describe).collect())
+}
