@@ -69,7 +69,7 @@ fn set_intention(cluster: &Cluster, action: &str) {
 fn deploy(cluster: &Cluster) -> String {
     // Only the sidecar can reach a loopback port, so a response proves that the gateway uses mTLS.
     let serve = "trap 'exit 0' TERM; printf kiosk > /tmp/index.html; mkdir /tmp/cgi-bin; \
-                 printf '#!/bin/sh\\necho\\nprintenv HTTP_X_FORWARDED_FOR HTTP_HOST' > /tmp/cgi-bin/seen; \
+                 printf '#!/bin/sh\\necho\\necho $HTTP_X_FORWARDED_FOR $HTTP_HOST' > /tmp/cgi-bin/seen; \
                  chmod +x /tmp/cgi-bin/seen; \
                  httpd -f -p 127.0.0.1:8080 -h /tmp & wait";
     let backend = single("kiosk", &pod(cluster, "kiosk", &inject(""), "true", serve));
