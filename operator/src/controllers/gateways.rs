@@ -9,7 +9,7 @@
 //! statuses   writes the statuses
 //! denials    publishes Events about backends that deny their gateway
 //! report     lists the objects with a problem for `lictor doctor`
-//! retire     corrects the statuses after the feature is turned off or uninstalled
+//! retire     cleans up after the feature is turned off or uninstalled
 //! ```
 //!
 //! INVARIANTS: nothing is written or removed before every kind has been listed. A backend's
@@ -35,7 +35,7 @@ use tokio::{
 };
 
 use self::{records::RecordWriter, secrets::Certificates, view::SharedView};
-pub use self::{records::clear, retire::retire_statuses};
+pub use self::{records::clear, retire::retire_statuses, workloads::invalid_setting};
 use super::{LastError, backoff, count_failure, routes::RouteControllerHandle};
 use crate::{
     context::Context,
@@ -74,27 +74,7 @@ pub(super) fn start<S: Servers>(
 ) {
     let (context, routes) = (Arc::clone(context), Arc::clone(routes));
     if !context.config.gateway_api.enabled {
-        tasks.spawn_until_shutdown("controllers.gateways", async move {
-            let mut backoff = backoff();
-            // The other controllers already report unreachable servers.
-            while clear(&context.servers, &context.config).await.is_err() {
-                sleep(backoff.next_pause()).await;
-            }
-            context.rebuild.wait_for(Stage::Gateways).await;
-            context.rebuild.begin_pass(&[Stage::Gateways]).complete();
-            let no_problems = report::operations(&context.config.cluster, &Outputs::default());
-            while context.servers.transact(&no_problems).await.is_err() {
-                sleep(backoff.next_pause()).await;
-            }
-            // The operator has the permissions only if the feature was on before.
-            while let Err(error) = retire_statuses(&context.client).await
-                && !matches!(&error, kube::Error::Api(status) if status.code == 403)
-            {
-                tracing::warn!(%error, "failed to update the statuses of the Gateway API's objects");
-                sleep(backoff.next_pause()).await;
-            }
-            std::future::pending().await
-        });
+        tasks.spawn_until_shutdown("controllers.gateways", retire::run(context));
         return;
     }
     let view = SharedView::start(tasks, &context.client);

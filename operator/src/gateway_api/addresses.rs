@@ -37,9 +37,9 @@ pub(super) fn check_assigned(wanted: &Address, assigned: &[StatusAddress]) -> Re
         return Err(Problem::new("AddressNotAssigned", message));
     }
     let message = format!(
-        "the Gateway serves at its current address, but not at {}: for a load balancer, see the \
-         Service's Events and the provider's annotations; for a cluster IP, delete the Service; or \
-         correct spec.addresses",
+        "the Gateway serves at its current address, but not at the {kind} {}: for a load balancer, \
+         see the Service's Events and the provider's annotations; for a cluster IP, delete the \
+         Service; or correct spec.addresses",
         quote(&wanted.value)
     );
     Err(Problem::new("AddressNotUsable", message))

@@ -15,6 +15,7 @@ use super::{
     objects::{Gateway, GatewayClass},
     problem::Problem,
     route::Route,
+    workload::WorkloadSpec,
 };
 use crate::contract::GATEWAY_CONTROLLER;
 
@@ -26,7 +27,11 @@ pub fn review_class([old, new]: [GatewayClass; 2]) -> EditVerdict {
     judge(check_class(&new).err().filter(|_| is_serving), [])
 }
 
-pub fn review_gateway([old, new]: [Gateway; 2], reserved_ports: &[u16]) -> EditVerdict {
+pub fn review_gateway(
+    [old, new]: [Gateway; 2],
+    reserved_ports: &[u16],
+    invalid_setting: impl Fn(&WorkloadSpec) -> Option<String>,
+) -> EditVerdict {
     let generation = |kind| {
         old.status.as_ref()?.conditions.iter().find(|it| it.r#type == kind)?.observed_generation
     };
@@ -43,10 +48,17 @@ pub fn review_gateway([old, new]: [Gateway; 2], reserved_ports: &[u16]) -> EditV
         Some(Problem { message, ..problem })
     });
     let own = check_gateway(&new).err().filter(|_| check_gateway(&old).is_ok());
+    let ports = new.spec.listeners.iter().filter_map(|it| it.port.try_into().ok()).collect();
+    let of_workload =
+        invalid_setting(&WorkloadSpec { ports, ..WorkloadSpec::without_ports(&new, false) });
     let of_clients = read_clients(new.annotations()).unwrap_or_default().1;
     judge(
         own.into_iter().chain(listeners),
-        check_skipped_fields(&new).err().into_iter().chain(of_clients),
+        check_skipped_fields(&new)
+            .err()
+            .into_iter()
+            .chain(of_clients)
+            .chain(of_workload.map(Problem::unsupported)),
     )
 }
 

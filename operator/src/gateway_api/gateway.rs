@@ -9,14 +9,14 @@ use lictor_api::types::gateway_api::{
 use lictor_validation::quote;
 
 use super::{
-    addresses::{check_assigned, check_supported, requested_ip, status_address},
+    addresses::{check_assigned, check_supported, status_address},
     class::check_class,
     clients::read_clients,
     conditions::{ACCEPTED, Conditions, PROGRAMMED, UNSUPPORTED_FIELD, WORKLOAD},
     grants::Grants,
     inputs::Inputs,
     listener::{Certificates, Listener},
-    names::{fallback_names, object_name, requested_name, workload_name},
+    names::{object_name, requested_name, workload_name},
     objects::{Gateway, GatewayClass, GatewayStatus, StatusAddress},
     outputs::Outputs,
     problem::{Problem, check_fields},
@@ -32,6 +32,7 @@ pub(super) struct ManagedGateway<'a> {
     pub(super) name: ObjectName,
     /// Whether an attached route expects an application's Service with that name.
     pub(super) has_name_of_backend: bool,
+    pub(super) lacks_class: bool,
     clients: ClientsRecord,
     clients_problem: Option<Problem>,
     pub(super) listeners: Vec<Listener<'a>>,
@@ -80,6 +81,7 @@ impl<'a> ManagedGateway<'a> {
             object,
             name,
             has_name_of_backend: false,
+            lacks_class: false,
             clients,
             clients_problem,
             listeners,
@@ -93,7 +95,7 @@ impl<'a> ManagedGateway<'a> {
     pub(super) fn finish(self, inputs: Inputs<'_>, outputs: &mut Outputs) {
         outputs.gateway_statuses.insert(self.key.clone(), self.status(inputs));
         outputs.secrets.extend(self.certificates.permitted.iter().cloned());
-        let workload = self.workload_without_ports();
+        let workload = WorkloadSpec::without_ports(self.object, self.has_name_of_backend);
         if self.rejection.is_some() {
             // A mistake in the Gateway must not release the address of its load balancer.
             if self.object.metadata.deletion_timestamp.is_none() {
@@ -120,28 +122,6 @@ impl<'a> ManagedGateway<'a> {
         }
     }
 
-    fn workload_without_ports(&self) -> WorkloadSpec {
-        let (Gateway { metadata, spec, .. }, (namespace, name)) = (self.object, self.key);
-        let requested = requested_name(self.object.annotations()).ok().flatten();
-        WorkloadSpec {
-            fallback_names: if requested.is_some() {
-                Vec::new()
-            } else {
-                fallback_names(namespace, name)
-            },
-            is_name_reserved: requested.is_none()
-                && (self.has_name_of_backend || name == "default"),
-            name: requested.unwrap_or_else(|| workload_name(name)),
-            addresses: spec.addresses.iter().filter_map(requested_ip).collect(),
-            gateway_uid: metadata.uid.clone().unwrap_or_default(),
-            api_version: self.object.served_version(),
-            gateway_annotations: self.object.annotations().clone(),
-            labels: spec.infrastructure.labels.clone(),
-            annotations: spec.infrastructure.annotations.clone(),
-            ports: Vec::new(),
-        }
-    }
-
     fn status(&self, inputs: Inputs<'_>) -> GatewayStatus {
         let workload = inputs.workloads.get(self.key).filter(|_| self.rejection.is_none());
         let values = workload.into_iter().flat_map(|it| &it.addresses);
@@ -155,7 +135,7 @@ impl<'a> ManagedGateway<'a> {
             conditions.report(ACCEPTED, self.rejection.as_ref(), "the Gateway is accepted");
         }
         conditions.report(PROGRAMMED, unprogrammed.as_ref(), "the Gateway is ready");
-        let skipped = check_skipped_fields(self.object).and_then(|()| self.check_name());
+        let skipped = self.check_names().and_then(|()| check_skipped_fields(self.object));
         conditions.warn(UNSUPPORTED_FIELD, skipped.err().as_ref());
         if let Some(WorkloadState { name: Some(name), rollout_problem, .. }) = workload {
             let problem = rollout_problem.as_ref().map(|it| Problem::new("RolloutFailed", it));
@@ -169,7 +149,14 @@ impl<'a> ManagedGateway<'a> {
         GatewayStatus { addresses, conditions: conditions.list, listeners: listeners.collect() }
     }
 
-    fn check_name(&self) -> Result<(), Problem> {
+    fn check_names(&self) -> Result<(), Problem> {
+        if self.lacks_class {
+            return Err(Problem::unsupported(format!(
+                "the GatewayClass {} does not exist, so lictor keeps serving this Gateway: correct \
+                 gatewayClassName, or create the class",
+                quote(&self.object.spec.gateway_class_name)
+            )));
+        }
         match requested_name(self.object.annotations()) {
             Ok(Some(name)) if name != self.name.name => Err(Problem::unsupported(format!(
                 "annotation {GATEWAY_WORKLOAD_NAME} cannot rename the existing workload {}: recreate \

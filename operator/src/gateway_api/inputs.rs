@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt as _;
 use lictor_api::types::{gateway_api::Record, kubernetes::PortProtocol};
 
 use super::{
@@ -10,7 +11,7 @@ use super::{
     route::Route,
     workload::WorkloadState,
 };
-use crate::{pod::tcp_service_ports, protocols::declared_protocol};
+use crate::{contract::GATEWAY_OWNER, pod::tcp_service_ports, protocols::declared_protocol};
 
 /// Objects by namespace and name. The namespace is empty for cluster-scoped objects.
 pub type ObjectMap<V> = BTreeMap<(String, String), V>;
@@ -47,6 +48,8 @@ pub struct Inputs<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackendService {
     pub(super) is_external_name: bool,
+    /// The Gateway for which the operator has created the Service.
+    pub(super) gateway: Option<String>,
     /// Only the TCP ports.
     pub(super) ports: Vec<BackendPort>,
 }
@@ -68,6 +71,11 @@ impl BackendService {
                 declared: declared_protocol(port),
             })
         });
-        Self { is_external_name: service_type == Some("ExternalName"), ports: ports.collect() }
+        let gateway = service.annotations().get(GATEWAY_OWNER).cloned();
+        Self {
+            gateway,
+            is_external_name: service_type == Some("ExternalName"),
+            ports: ports.collect(),
+        }
     }
 }

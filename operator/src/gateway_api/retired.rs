@@ -1,7 +1,7 @@
 //! The statuses that remain after this controller has stopped for good.
 
 use super::{
-    conditions::{ACCEPTED, Conditions, PROGRAMMED},
+    conditions::{ACCEPTED, Conditions, PROGRAMMED, WORKLOAD},
     inputs::ObjectMap,
     objects::{Gateway, GatewayClass, GatewayClassStatus},
     outputs::Outputs,
@@ -34,11 +34,10 @@ pub fn retired_statuses(
             .insert(key.clone(), GatewayClassStatus { conditions, ..<_>::default() });
     }
     for (key, gateway) in gateways {
-        if outputs
-            .class_statuses
-            .contains_key(&(String::new(), gateway.spec.gateway_class_name.clone()))
-        {
-            let mut status = gateway.status.clone().unwrap_or_default();
+        let class = classes.get(&(String::new(), gateway.spec.gateway_class_name.clone()));
+        let mut status = gateway.status.clone().unwrap_or_default();
+        let was_served = status.conditions.iter().any(|it| it.r#type == WORKLOAD);
+        if class.map_or(was_served, |it| it.spec.controller_name == GATEWAY_CONTROLLER) {
             status.conditions = failed(gateway.metadata.generation, &[ACCEPTED, PROGRAMMED]);
             for listener in &mut status.listeners {
                 (listener.conditions, listener.attached_routes) = (status.conditions.clone(), 0);

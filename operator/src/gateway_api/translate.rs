@@ -39,15 +39,20 @@ fn managed_gateways<'a>(inputs: Inputs<'a>, grants: &'a Grants<'a>) -> Vec<Manag
         let class_name = &object.spec.gateway_class_name;
         let class = inputs.classes.get(&(String::new(), class_name.clone()));
         let class = class.or(inputs.default_classes.contains(class_name).then_some(&default_class));
+        // A typo in the name, or a deleted class, must not release the address of a load balancer.
+        let lacks_class = class.is_none() && has_service(inputs, key);
+        let class = class.or(lacks_class.then_some(&default_class));
         let Some(class) = class.filter(|it| it.spec.controller_name == GATEWAY_CONTROLLER) else {
             continue;
         };
         let mut gateway = ManagedGateway::new(key, object, class, inputs, grants);
+        gateway.lacks_class = lacks_class;
         // A rejected Gateway keeps its name, so that a typo does not pass its identity to another.
         let owner = *owners.entry(gateway.name.clone()).or_insert(key.1.as_str());
         if owner != key.1 {
             let message = format!(
-                "the Gateway {} has the same workload name, {}: rename this Gateway",
+                "the Gateway {} has the same workload name, {}: set another one in the \
+                 annotation lictor.dev/gateway-workload-name",
                 quote(owner),
                 quote(&gateway.name.name)
             );
@@ -56,4 +61,11 @@ fn managed_gateways<'a>(inputs: Inputs<'a>, grants: &'a Grants<'a>) -> Vec<Manag
         gateways.push(gateway);
     }
     gateways
+}
+
+fn has_service(inputs: Inputs<'_>, (namespace, gateway): &(String, String)) -> bool {
+    let services = inputs.services.range((namespace.clone(), String::new())..);
+    services
+        .take_while(|(key, _)| key.0 == *namespace)
+        .any(|(_, it)| it.gateway.as_ref() == Some(gateway))
 }

@@ -2,6 +2,14 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use kube::ResourceExt as _;
+
+use super::{
+    addresses::requested_ip,
+    names::{fallback_names, requested_name, workload_name},
+    objects::Gateway,
+};
+
 /// The parts of a Gateway that determine its workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WorkloadSpec {
@@ -11,8 +19,8 @@ pub struct WorkloadSpec {
     pub fallback_names: Vec<String>,
     /// Whether an application has `name`, although its objects may not exist yet.
     pub is_name_reserved: bool,
-    /// The IP addresses in `spec.addresses`.
-    pub addresses: Vec<IpAddr>,
+    /// The values in `spec.addresses`. `None` stands for another type of address.
+    pub addresses: Vec<Option<IpAddr>>,
     pub gateway_uid: String,
     /// The `apiVersion` of the Gateway, for owner references.
     pub api_version: String,
@@ -23,6 +31,33 @@ pub struct WorkloadSpec {
     /// The ports of the accepted listeners: sorted and without duplicates. Without any, the
     /// existing objects stay as they are.
     pub ports: Vec<u16>,
+}
+
+impl WorkloadSpec {
+    pub(super) fn without_ports(gateway: &Gateway, has_name_of_backend: bool) -> Self {
+        let (spec, namespace, name) =
+            (&gateway.spec, gateway.namespace().unwrap_or_default(), gateway.name_any());
+        let requested = requested_name(gateway.annotations()).ok().flatten();
+        Self {
+            fallback_names: requested
+                .as_ref()
+                .map_or_else(|| fallback_names(&namespace, &name), |_| Vec::new()),
+            is_name_reserved: requested.is_none() && (has_name_of_backend || name == "default"),
+            name: requested.unwrap_or_else(|| workload_name(&name)),
+            addresses: spec
+                .addresses
+                .iter()
+                .filter(|it| !it.value.is_empty())
+                .map(requested_ip)
+                .collect(),
+            gateway_uid: gateway.uid().unwrap_or_default(),
+            api_version: gateway.served_version(),
+            gateway_annotations: gateway.annotations().clone(),
+            labels: spec.infrastructure.labels.clone(),
+            annotations: spec.infrastructure.annotations.clone(),
+            ports: Vec::new(),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,7 +75,7 @@ pub struct WorkloadState {
 /// The reason why a Gateway does not serve as specified. Each message names the fix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WorkloadProblem {
-    /// An annotation of the Gateway is invalid. The workload keeps its previous settings.
+    /// An annotation of the Gateway is invalid. The affected object keeps its previous settings.
     InvalidParameters(String),
     /// Another owner's object or mesh service has the name, or Kubernetes rejected an object.
     NoResources(String),

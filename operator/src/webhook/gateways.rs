@@ -13,6 +13,7 @@ use super::resources::reject;
 use crate::{
     config::Config,
     contract::{GATEWAY_NAME_LABEL, GATEWAY_OWNER, GATEWAY_WORKLOAD_NAME},
+    controllers::gateways::invalid_setting,
     gateway_api::{
         Route,
         edits::{review_class, review_gateway, review_route},
@@ -31,7 +32,9 @@ pub(super) fn admit(
     let verdict = match (request.kind.group.as_str(), kind) {
         _ if !config.gateway_api.enabled => return None,
         (GROUP, "GatewayClass") => review_class(decode(both)?),
-        (GROUP, "Gateway") => review_gateway(decode(both)?, &reserved_ports(config)),
+        (GROUP, "Gateway") => {
+            review_gateway(decode(both)?, &reserved_ports(config), |it| invalid_setting(it, config))
+        }
         (GROUP, "HTTPRoute") => review_route(decode(both)?.map(Route::from_http)),
         (GROUP, "GRPCRoute") => review_route(decode(both)?.map(Route::from_grpc)),
         (GROUP, "TCPRoute") => review_route(decode(both)?.map(Route::from_tcp)),

@@ -157,11 +157,18 @@ pub(crate) fn serves_https_through_changes(cluster: &Cluster) {
     });
 }
 
-/// Moves the Gateway to an unknown class. The Gateway still exists, so only the operator can
+/// Moves the Gateway to another controller. The Gateway still exists, so only the operator can
 /// delete its workload.
 pub(crate) fn other_class_removes_workload(cluster: &Cluster) {
     let patch = json!({"spec": {"gatewayClassName": "other"}}).to_string();
     kubectl(cluster, &["patch", "gateway/edge", "--type=merge", "-p", &patch]);
+    kubectl(cluster, &["wait", "--for=condition=lictor.dev/UnsupportedField", "gateway/edge"]);
+    kubectl(cluster, &["get", "service/edge"]);
+    apply(
+        cluster,
+        "apiVersion: gateway.networking.k8s.io/v1\nkind: GatewayClass\n\
+         metadata: {name: other}\nspec: {controllerName: example.test/other}",
+    );
     let workload = ["deployment/edge", "service/edge", "serviceaccount/edge"];
     kubectl(cluster, &[&["wait", "--for=delete", "--timeout=30s"], &workload[..]].concat());
 }

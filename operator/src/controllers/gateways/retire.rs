@@ -1,23 +1,57 @@
-//! Corrects the statuses once, after the Gateway API is turned off or lictor is uninstalled.
+//! Removes the records and corrects the statuses after the Gateway API is turned off or lictor is uninstalled.
 
-use std::{collections::BTreeMap, convert::identity, fmt::Debug};
+use std::{collections::BTreeMap, convert::identity, fmt::Debug, sync::Arc};
 
 use kube::{Api, Client, Resource, api::ListParams, core::ApiResource};
 use serde::de::DeserializeOwned;
+use tokio::time::sleep;
 
 use super::{
     discovery::{CLASS_KIND, PAGE_SIZE, discover},
+    records::clear,
+    report,
     statuses::{plan, send_all},
     view::{CacheOf, View},
 };
 use crate::{
+    context::Context,
+    controllers::backoff,
     gateway_api::{Route, retired_statuses},
+    rebuild::Stage,
+    servers::Servers,
     watch::cache::object_key,
 };
 
 const KINDS: [&str; 5] = [CLASS_KIND, "Gateway", "HTTPRoute", "GRPCRoute", "TCPRoute"];
 /// A write is lost if its object has changed since the list.
 const MAX_ROUNDS: usize = 5;
+
+/// Stands in for the controller while the feature is off. Never returns.
+pub(super) async fn run<S: Servers>(context: Arc<Context<S>>) {
+    let Context { servers, config, client, rebuild, .. } = &*context;
+    let records = async {
+        let (mut backoff, no_problems) =
+            (backoff(), report::operations(&config.cluster, &<_>::default()));
+        // The other controllers already report unreachable servers.
+        while clear(servers, config).await.is_err() || servers.transact(&no_problems).await.is_err()
+        {
+            sleep(backoff.next_pause()).await;
+        }
+        rebuild.wait_for(Stage::Gateways).await;
+        rebuild.begin_pass(&[Stage::Gateways]).complete();
+    };
+    let statuses = async {
+        let mut backoff = backoff();
+        // The operator has the permissions only if the feature was on before.
+        while let Err(error) = Box::pin(retire_statuses(client)).await
+            && !matches!(&error, kube::Error::Api(status) if status.code == 403)
+        {
+            tracing::warn!(%error, "failed to update the statuses of the Gateway API's objects");
+            sleep(backoff.next_pause()).await;
+        }
+    };
+    tokio::join!(records, statuses, std::future::pending::<()>());
+}
 
 pub async fn retire_statuses(client: &Client) -> Result<(), kube::Error> {
     let resources = discover(client, &KINDS).await?;

@@ -28,6 +28,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
+pub use self::desired::invalid_setting;
 use self::{
     budget::budget_job,
     desired::Workload,
@@ -209,7 +210,8 @@ impl Controller {
         budgets: &[Arc<PodDisruptionBudget>],
     ) -> Option<WorkloadProblem> {
         let first = workloads.first()?;
-        let unapplied = first.service_settings.unapplied(objects.service.as_deref());
+        let unapplied =
+            first.invalid.clone().or(first.service_settings.unapplied(objects.service.as_deref()));
         let applied = self.progress.get(gateway).map(|it| it.applied.clone()).unwrap_or_default();
         let job = match applied.is_workload_outdated(first, objects) {
             true => Some(Job::Apply(workloads)),

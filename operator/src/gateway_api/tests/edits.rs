@@ -54,10 +54,14 @@ fn edits_of_a_gateway() {
         let mut old = cluster.gateways[&key("edge")].clone();
         cluster.add_gateway("edge", &format!("listeners: [{HTTP}, {listener}], {spec}"));
         let new = &cluster.gateways[&key("edge")];
-        assert_eq!(review_gateway([old.clone(), new.clone()], &[]), Ok(vec![]), "not served");
+        assert_eq!(
+            review_gateway([old.clone(), new.clone()], &[], |_| None),
+            Ok(vec![]),
+            "not served"
+        );
         old.status = before.gateway_statuses.remove(&key("edge"));
         assert_eq!(
-            effect(&review_gateway([old, new.clone()], &[]), &cluster.translate()),
+            effect(&review_gateway([old, new.clone()], &[], |_| None), &cluster.translate()),
             expected,
             "{listener}{spec}"
         );

@@ -230,13 +230,18 @@ fn a_secret_needs_a_matching_key_and_errors_do_not_quote_it() {
 }
 
 #[test]
-fn a_gateway_survives_the_deletion_of_a_default_class() {
+fn a_gateway_needs_no_class_if_that_is_a_default_or_it_has_a_service() {
     let mut cluster = Cluster::with_listeners(HTTP);
     cluster.classes.clear();
     assert_eq!(listener_records(&cluster.translate()).len(), 1);
     cluster.gateways.get_mut(&key("edge")).unwrap().spec.gateway_class_name = "other".to_owned();
     let outputs = cluster.translate();
     assert!(outputs.records.is_empty() && outputs.gateway_statuses.is_empty());
+
+    cluster.add_service("edge", "");
+    cluster.services.get_mut(&key("edge")).unwrap().gateway = Some("edge".to_owned());
+    let outputs = cluster.translate();
+    assert_eq!((listener_records(&outputs).len(), outputs.unhealthy_objects().count()), (1, 1));
 }
 
 #[test]

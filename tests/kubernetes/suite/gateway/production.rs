@@ -59,33 +59,36 @@ pub(crate) fn has_its_applications_name(cluster: &Cluster) {
             &json!({"gatewayClassName": "lictor", "listeners": [listener]}),
         ),
     );
-    set_filters(cluster, &json!([])).unwrap();
+    set_filters(cluster, &json!([])).expect("the request succeeds");
     kubectl(cluster, &["wait", "--for=condition=Programmed", "gateway/kiosk", "--timeout=90s"]);
     expect(cluster, "/", BACKEND_RESPONSE);
     let takeover = patch(cluster, "service/edge", &json!({"selector": {"app": "edge"}}));
-    assert!(takeover.unwrap_err().contains("gateway-workload-name"));
+    assert!(takeover.expect_err("a rejection").contains("gateway-workload-name"));
 }
 
 pub(crate) fn edits_stop_no_request(cluster: &Cluster) {
     let address = address(cluster);
     under_requests(&["python3", CLIENT, &address], || {
-        patch(cluster, "gateway/kiosk", &json!({"addresses": [{"value": address}]})).unwrap();
+        patch(cluster, "gateway/kiosk", &json!({"addresses": [{"value": address}]}))
+            .expect("the request succeeds");
         let parameters = json!({"parametersRef": {"group": "", "kind": "ConfigMap", "name": "a"}});
         let rejection = patch(cluster, "gateway/kiosk", &json!({"infrastructure": parameters}));
-        assert!(rejection.unwrap_err().contains("would stop traffic"));
+        assert!(rejection.expect_err("a rejection").contains("would stop traffic"));
 
         let host = |verb: &str| json!({"type": "RequestHeaderModifier", "requestHeaderModifier": {verb: [{"name": "Host", "value": "inner.test"}]}});
         assert!(
-            set_filters(cluster, &json!([host("add")])).unwrap_err().contains("would stop traffic")
+            set_filters(cluster, &json!([host("add")]))
+                .expect_err("a rejection")
+                .contains("would stop traffic")
         );
         let mirror = json!({"type": "RequestMirror", "requestMirror": {"backendRef": {"name": "kiosk", "port": 80}}});
-        set_filters(cluster, &json!([mirror, host("set")])).unwrap();
+        set_filters(cluster, &json!([mirror, host("set")])).expect("the request succeeds");
         expect(cluster, "/cgi-bin/seen", "inner.test 200");
         eventually("doctor reports the mirror", 30, || {
             let report = cluster.lictor(&["doctor"]).unwrap_or_else(|report| report);
             if report.contains("/plain (UnsupportedValue)") { Ok(()) } else { Err(report) }
         });
-        set_filters(cluster, &json!([])).unwrap();
+        set_filters(cluster, &json!([])).expect("the request succeeds");
     });
 }
 
@@ -147,14 +150,14 @@ pub(crate) fn drain_fails_no_request(cluster: &Cluster) {
         cluster,
         &["get", DEPLOYMENT, "-o=jsonpath={.spec.template.spec.containers[0].securityContext}"],
     );
-    let security: Value = serde_json::from_str(&security).unwrap();
+    let security: Value = serde_json::from_str(&security).expect("kubectl prints JSON");
     let agent = json!({"name": "agent", "image": cluster.tools, "command": ["true"], "securityContext": security});
     patch(
         cluster,
         DEPLOYMENT,
         &json!({"replicas": 2, "template": {"spec": {"initContainers": [agent]}}}),
     )
-    .unwrap();
+    .expect("the request succeeds");
     kubectl(cluster, &["rollout", "status", DEPLOYMENT, "--timeout=90s"]);
     let budget = "pdb/lictor-gateway-kiosk-gateway";
     kubectl(cluster, &["wait", "--for=create", budget]);
@@ -164,7 +167,10 @@ pub(crate) fn drain_fails_no_request(cluster: &Cluster) {
             ["drain", "node2", "--pod-selector", PODS, "--delete-emptydir-data", "--timeout=90s"];
         let drained = cluster.try_kubectl(&drain);
         cluster.kubectl(&["uncordon", "node2"]);
-        assert!(drained.unwrap().contains("evicted"), "the pods spread over both nodes");
+        assert!(
+            drained.expect("the request succeeds").contains("evicted"),
+            "the pods spread over both nodes"
+        );
     });
     kubectl(cluster, &["scale", DEPLOYMENT, "--replicas=1"]);
     kubectl(cluster, &["wait", "--for=delete", budget]);

@@ -15,11 +15,10 @@ use crate::{
         GATEWAY_OWNER, GATEWAY_POD, INJECT, INJECT_STATUS, MANAGED_BY_LABEL, SERVICE_IGNORE,
         SERVICE_META, SERVICE_TAGS, SYNC, SYNC_NAME, SYNC_PORT, SYNC_WEIGHT,
     },
-    gateway_api::{WorkloadProblem, WorkloadSpec, requested_name},
+    gateway_api::{WorkloadSpec, requested_name},
     injection::{
-        gateway::{pod_spec, reserved_ports},
-        mutate::short_digest,
-        prometheus::scrape_annotations,
+        gateway::pod_spec, mutate::short_digest, prometheus::scrape_annotations,
+        validate::InjectionError,
     },
     watch::cache::Key,
 };
@@ -39,80 +38,81 @@ pub(super) struct Workload {
     pub(super) budget: Value,
     /// These two lack the fields that depend on existing objects.
     service: Value,
-    deployment: Value,
+    deployment: Option<(Value, Replicas)>,
     pub(super) service_settings: ServiceSettings,
-    replicas: Replicas,
+    /// The first invalid setting. It does not hold back the other objects of an existing Gateway.
+    pub(super) invalid: Option<String>,
+}
+
+/// Returns the message for the first invalid setting of a workload.
+pub fn invalid_setting(spec: &WorkloadSpec, config: &Config) -> Option<String> {
+    Workload::build(&Key::default(), spec.clone(), config).invalid
 }
 
 impl Workload {
-    pub(super) fn build(
-        gateway: &Key,
-        spec: &WorkloadSpec,
-        config: &Config,
-    ) -> Result<Self, WorkloadProblem> {
-        check_spec(spec, config)?;
+    pub(super) fn build(gateway: &Key, mut spec: WorkloadSpec, config: &Config) -> Self {
+        let reserved = remove_reserved_keys(&mut spec);
         let mut settings = spec.gateway_annotations.clone();
         if config.inject.ignore_consul_annotations {
             annotations::remove_consul_keys(&mut settings);
         }
-        let builder = Builder { gateway, spec, config, settings };
+        let builder = Builder { gateway, spec: &spec, config, settings };
         let mut account =
             builder.object("v1", "ServiceAccount", builder.labels(), spec.annotations.clone());
         account["automountServiceAccountToken"] = false.into();
-        Ok(Self {
+        let (settings, defaults) = (&builder.settings, &config.gateway_api);
+        let service_settings = ServiceSettings::read(&spec, settings, defaults, builder.selector());
+        let deployment = builder
+            .deployment()
+            .and_then(|it| Ok((with_digest(it), Replicas::read(settings, defaults)?)));
+        let invalid = service_settings.invalid.clone().or(requested_name(settings).err());
+        let invalid =
+            invalid.map(|it| it.to_string()).or(deployment.as_ref().err().map(ToString::to_string));
+        Self {
             name: spec.name.clone(),
             account: with_digest(account),
             budget: with_digest(builder.budget()),
             service: builder.service(),
-            deployment: with_digest(builder.deployment()?),
-            service_settings: ServiceSettings::read(
-                spec,
-                &builder.settings,
-                &config.gateway_api,
-                builder.selector(),
-            )
-            .map_err(invalid_annotation)?,
-            replicas: Replicas::read(&builder.settings, &config.gateway_api)
-                .map_err(invalid_annotation)?,
-        })
+            deployment: deployment.ok(),
+            service_settings,
+            invalid: invalid.map(|it| format!("annotation {it}")).or(reserved),
+        }
     }
 
-    pub(super) fn service(&self, existing: &Objects) -> Value {
+    /// Returns `None` for a new Service with an invalid setting, which may be its source ranges.
+    pub(super) fn service(&self, existing: &Objects) -> Option<Value> {
         let mut service = self.service.clone();
         service["spec"] = json!(self.service_settings.spec(existing.service.as_deref()));
-        with_digest(service)
+        (existing.service.is_some() || self.service_settings.invalid.is_none())
+            .then(|| with_digest(service))
     }
 
-    pub(super) fn deployment(&self, existing: &Objects) -> Value {
-        let mut deployment = self.deployment.clone();
+    /// Returns `None` if one of its settings is invalid.
+    pub(super) fn deployment(&self, existing: &Objects) -> Option<Value> {
+        let (deployment, replicas) = self.deployment.as_ref()?;
+        let mut deployment = deployment.clone();
         deployment["metadata"]["annotations"][GATEWAY_CONFIGURED_REPLICAS] =
-            self.replicas.configured.to_string().into();
+            replicas.configured.to_string().into();
         let spec = &mut deployment["spec"];
-        spec["replicas"] = self.replicas.count(existing.deployment.as_deref()).into();
+        spec["replicas"] = replicas.count(existing.deployment.as_deref()).into();
         // Deleting a ServiceAccount invalidates the tokens of its pods, so they must be replaced.
         if let Some(uid) = existing.account.as_ref().and_then(|it| it.metadata.uid.as_deref()) {
             spec["template"]["metadata"]["annotations"][GATEWAY_ACCOUNT_UID] = uid.into();
         }
-        deployment
+        Some(deployment)
     }
 }
 
-fn check_spec(spec: &WorkloadSpec, config: &Config) -> Result<(), WorkloadProblem> {
-    requested_name(&spec.gateway_annotations).map_err(invalid_annotation)?;
-    let labels = spec.labels.keys().filter(|key| mesh_setting(key).is_some());
-    let annotations = spec.annotations.keys().filter(|key| is_reserved_annotation(key));
-    if let Some(key) = labels.chain(annotations).next() {
-        return Err(WorkloadProblem::InvalidParameters(format!(
-            "spec.infrastructure: the key {key:?} is reserved: remove it; gateway settings belong \
-             in the Gateway's metadata.annotations"
-        )));
-    }
-    if let Some(port) = reserved_ports(config).into_iter().find(|port| spec.ports.contains(port)) {
-        return Err(WorkloadProblem::InvalidParameters(format!(
-            "port {port} is reserved for the gateway itself: give the listener another port"
-        )));
-    }
-    Ok(())
+/// Returns a message for the first removed key.
+fn remove_reserved_keys(spec: &mut WorkloadSpec) -> Option<String> {
+    let labels = spec.labels.extract_if(.., |key, _| mesh_setting(key).is_some());
+    let annotations = spec.annotations.extract_if(.., |key, _| is_reserved_annotation(key));
+    let removed = Vec::from_iter(labels.chain(annotations));
+    let (key, _) = removed.first()?;
+    Some(format!(
+        "spec.infrastructure: the key {key:?} is reserved: remove it; gateway settings belong in \
+         the Gateway's metadata.annotations"
+    ))
 }
 
 /// Returns `key` without lictor's or Consul's prefix, or `None` if it has neither.
@@ -127,10 +127,6 @@ fn is_reserved_annotation(key: &str) -> bool {
             || name.starts_with(SERVICE_META)
     };
     key.starts_with(DEPLOYMENT_PREFIX) || mesh_setting(key).is_some_and(|name| !is_for_sync(name))
-}
-
-fn invalid_annotation(error: impl std::fmt::Display) -> WorkloadProblem {
-    WorkloadProblem::InvalidParameters(format!("annotation {error}"))
 }
 
 /// Adds a digest of the object. Without it, a comparison would miss the removal of a field.
@@ -218,10 +214,9 @@ impl Builder<'_> {
         self.object("v1", "Service", labels, annotations)
     }
 
-    fn deployment(&self) -> Result<Value, WorkloadProblem> {
+    fn deployment(&self) -> Result<Value, InjectionError> {
         let (spec, selector) = (self.spec, self.selector());
-        let pod_spec = pod_spec(&spec.name, &self.settings, &selector, self.config)
-            .map_err(invalid_annotation)?;
+        let pod_spec = pod_spec(&spec.name, &self.settings, &selector, self.config)?;
         let mut pod = Pod::default();
         pod.metadata.annotations = Some(spec.annotations.clone());
         let mut annotations = spec.annotations.clone();

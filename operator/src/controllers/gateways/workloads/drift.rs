@@ -36,8 +36,12 @@ impl Applied {
 
     pub(super) fn is_workload_outdated(&self, workload: &Workload, existing: &Objects) -> bool {
         self.is_outdated(&workload.account, existing.account.as_deref())
-            || self.is_outdated(&workload.service(existing), existing.service.as_deref())
-            || self.is_outdated(&workload.deployment(existing), existing.deployment.as_deref())
+            || workload
+                .service(existing)
+                .is_some_and(|it| self.is_outdated(&it, existing.service.as_deref()))
+            || workload
+                .deployment(existing)
+                .is_some_and(|it| self.is_outdated(&it, existing.deployment.as_deref()))
     }
 }
 

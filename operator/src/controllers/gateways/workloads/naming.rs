@@ -30,7 +30,12 @@ pub(super) fn candidates(
         existing.is_none() && conflict(name).is_none() && neighbors.all(|(_, it)| it.name != **name)
     };
     let build = |name: &String| {
-        Workload::build(gateway, &WorkloadSpec { name: name.clone(), ..spec.clone() }, config)
+        let workload =
+            Workload::build(gateway, WorkloadSpec { name: name.clone(), ..spec.clone() }, config);
+        match workload.invalid {
+            Some(message) if existing.is_none() => Err(WorkloadProblem::InvalidParameters(message)),
+            _ => Ok(workload),
+        }
     };
     first.into_iter().chain(spec.fallback_names.iter().filter(is_free)).map(build).collect()
 }

@@ -29,7 +29,11 @@ const CLUSTER_IP: &str = "ClusterIP";
 #[derive(Debug)]
 pub(super) struct ServiceSettings {
     spec: ServiceSpec,
-    addresses: Vec<IpAddr>,
+    addresses: Vec<Option<IpAddr>>,
+    /// The chart's class applies only to new load balancers.
+    annotated_class: Option<String>,
+    /// The first invalid annotation. The Service then follows only its listeners and source ranges.
+    pub(super) invalid: Option<InvalidValue>,
 }
 
 impl ServiceSettings {
@@ -38,49 +42,54 @@ impl ServiceSettings {
         settings: &Pairs,
         defaults: &GatewayApi,
         selector: Pairs,
-    ) -> Result<Self, InvalidValue> {
-        let type_ = read_type(settings, defaults.service_type)?;
-        let mut spec = ServiceSpec {
-            type_: Some(type_.to_owned()),
-            ip_family_policy: Some("PreferDualStack".to_owned()),
-            selector: Some(selector),
-            ports: Some(read_ports(settings, &workload.ports)?),
-            ..ServiceSpec::default()
+    ) -> Self {
+        let node_ports = read_node_ports(settings, &workload.ports);
+        let describe = |&port: &u16| ServicePort {
+            name: Some(format!("port-{port}")),
+            protocol: Some("TCP".to_owned()),
+            port: port.into(),
+            target_port: Some(IntOrString::Int(port.into())),
+            node_port: node_ports.as_ref().ok().and_then(|it| it.get(&port).copied()),
+            app_protocol: None,
         };
-        if type_ != CLUSTER_IP {
-            let known = |text: &str| matches!(text, "Cluster" | "Local").then(|| text.to_owned());
-            let policy = parse(settings, GATEWAY_TRAFFIC_POLICY, "Cluster or Local", known)?;
-            spec.external_traffic_policy =
-                policy.or_else(|| defaults.external_traffic_policy.clone());
+        let ports = Some(workload.ports.iter().map(describe).collect());
+        let (exposure, invalid) = match node_ports.and_then(|_| read_exposure(settings, defaults)) {
+            Ok(exposure) => (exposure, None),
+            Err(invalid) => {
+                let load_balancer_source_ranges = read_ranges(settings).ok().flatten();
+                (ServiceSpec { load_balancer_source_ranges, ..<_>::default() }, Some(invalid))
+            }
+        };
+        let ip_family_policy = Some("PreferDualStack".to_owned());
+        Self {
+            spec: ServiceSpec { ports, ip_family_policy, selector: Some(selector), ..exposure },
+            addresses: workload.addresses.clone(),
+            annotated_class: annotations::get(settings, GATEWAY_LOAD_BALANCER_CLASS)
+                .map(str::to_owned),
+            invalid,
         }
-        if type_ == LOAD_BALANCER {
-            let class = annotations::get(settings, GATEWAY_LOAD_BALANCER_CLASS).map(str::to_owned);
-            spec.load_balancer_class = class.or_else(|| defaults.load_balancer_class.clone());
-            let network = |text: &str| Some(text.trim().parse::<IpNet>().ok()?.trunc().to_string());
-            let networks = |text: &str| text.split(',').map(network).collect();
-            let ranges = parse(
-                settings,
-                GATEWAY_SOURCE_RANGES,
-                "a list of networks such as 10.0.0.0/8",
-                networks,
-            )?;
-            let default =
-                Some(defaults.load_balancer_source_ranges.clone()).filter(|it| !it.is_empty());
-            spec.load_balancer_source_ranges = ranges.or(default);
-        }
-        Ok(Self { spec, addresses: workload.addresses.clone() })
     }
 
     /// Keeps the immutable fields of `existing`, so that Kubernetes accepts the other changes.
     pub(super) fn spec(&self, existing: Option<&Service>) -> ServiceSpec {
-        let (mut spec, wanted) = (self.spec.clone(), self.addresses.first().map(IpAddr::to_string));
+        let (mut spec, current) = (self.spec.clone(), existing.and_then(|it| it.spec.as_ref()));
+        if let Some(current) = current.filter(|_| self.invalid.is_some()).cloned() {
+            let ranges = spec.load_balancer_source_ranges.filter(|_| is_load_balancer(&current));
+            spec.load_balancer_source_ranges = ranges.or(current.load_balancer_source_ranges);
+            (spec.type_, spec.external_traffic_policy) =
+                (current.type_, current.external_traffic_policy);
+        }
+        let mut wanted = self.addresses.iter().flatten().next().map(IpAddr::to_string);
         if !is_load_balancer(&spec) {
             spec.cluster_ip = wanted.filter(|_| existing.is_none());
             return spec;
         }
-        let current = existing.and_then(|it| it.spec.as_ref()).filter(|it| is_load_balancer(it));
+        let current = current.filter(|it| is_load_balancer(it));
         if let Some(current) = current {
             spec.load_balancer_class.clone_from(&current.load_balancer_class);
+            // A mistake in the address's type must not release the address.
+            wanted =
+                wanted.or(current.load_balancer_ip.clone().filter(|_| !self.addresses.is_empty()));
         }
         // Some providers withdraw an address that both this field and their annotation request.
         let unrequested =
@@ -92,7 +101,7 @@ impl ServiceSettings {
 
     /// Returns a message if a setting needs a new Service.
     pub(super) fn unapplied(&self, existing: Option<&Service>) -> Option<String> {
-        let wanted = self.spec.load_balancer_class.as_ref()?;
+        let wanted = self.annotated_class.as_ref()?;
         (self.spec(existing).load_balancer_class.as_ref() != Some(wanted)).then(|| format!(
             "the class of an existing load balancer cannot change to {wanted:?}: delete the Service, \
              which releases its address, or restore the setting"
@@ -102,6 +111,34 @@ impl ServiceSettings {
 
 fn is_load_balancer(spec: &ServiceSpec) -> bool {
     spec.type_.as_deref() == Some(LOAD_BALANCER)
+}
+
+/// Returns the type, and the fields that depend on it.
+fn read_exposure(settings: &Pairs, defaults: &GatewayApi) -> Result<ServiceSpec, InvalidValue> {
+    let type_ = read_type(settings, defaults.service_type)?;
+    let mut spec = ServiceSpec { type_: Some(type_.to_owned()), ..ServiceSpec::default() };
+    if type_ != CLUSTER_IP {
+        let known = |text: &str| matches!(text, "Cluster" | "Local").then(|| text.to_owned());
+        let policy = parse(settings, GATEWAY_TRAFFIC_POLICY, "Cluster or Local", known)?;
+        spec.external_traffic_policy = policy.or_else(|| defaults.external_traffic_policy.clone());
+    }
+    if type_ == LOAD_BALANCER {
+        let class = annotations::get(settings, GATEWAY_LOAD_BALANCER_CLASS).map(str::to_owned);
+        spec.load_balancer_class = class.or_else(|| defaults.load_balancer_class.clone());
+        let default =
+            Some(defaults.load_balancer_source_ranges.clone()).filter(|it| !it.is_empty());
+        spec.load_balancer_source_ranges = read_ranges(settings)?.or(default);
+    }
+    Ok(spec)
+}
+
+fn read_ranges(settings: &Pairs) -> Result<Option<Vec<String>>, InvalidValue> {
+    let network =
+        |text: &str| text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok();
+    let read = |text: &str| {
+        text.split(',').map(|it| Some(network(it.trim())?.trunc().to_string())).collect()
+    };
+    parse(settings, GATEWAY_SOURCE_RANGES, "a list of networks such as 10.0.0.0/8", read)
 }
 
 /// Also rejects the annotations that have no effect on the type.
@@ -128,7 +165,7 @@ fn read_type(settings: &Pairs, default: ServiceType) -> Result<&'static str, Inv
     Ok(type_)
 }
 
-fn read_ports(settings: &Pairs, ports: &[u16]) -> Result<Vec<ServicePort>, InvalidValue> {
+fn read_node_ports(settings: &Pairs, ports: &[u16]) -> Result<BTreeMap<u16, i32>, InvalidValue> {
     let read = |text: &str| {
         let mut found = BTreeMap::new();
         for pair in text.split(',') {
@@ -139,15 +176,6 @@ fn read_ports(settings: &Pairs, ports: &[u16]) -> Result<Vec<ServicePort>, Inval
         }
         Some(found)
     };
-    let expected = "a list of listener ports with their node ports, such as 80:30080,443:30443";
-    let node_ports = parse(settings, GATEWAY_NODE_PORTS, expected, read)?.unwrap_or_default();
-    let describe = |&port: &u16| ServicePort {
-        name: Some(format!("port-{port}")),
-        protocol: Some("TCP".to_owned()),
-        port: port.into(),
-        target_port: Some(IntOrString::Int(port.into())),
-        node_port: node_ports.get(&port).copied(),
-        app_protocol: None,
-    };
-    Ok(ports.iter().map(describe).collect())
+    let expected = "a list of PORT:NODE_PORT in which each PORT belongs to one of the listeners";
+    Ok(parse(settings, GATEWAY_NODE_PORTS, expected, read)?.unwrap_or_default())
 }

@@ -36,10 +36,9 @@ struct Cluster {
 impl Cluster {
     /// Returns a cluster that has the objects of the Gateway `edge`.
     fn with_workload() -> Self {
-        let workload = Workload::build(&gateway("edge"), &spec("edge"), &Config::for_tests());
-        let workload = workload.unwrap();
-        let deployment = workload.deployment(&Objects::default());
-        let service = workload.service(&Objects::default());
+        let workload = Workload::build(&gateway("edge"), spec("edge"), &Config::for_tests());
+        let deployment = workload.deployment(&Objects::default()).unwrap();
+        let service = workload.service(&Objects::default()).unwrap();
         let all = [(ACCOUNT, workload.account), (SERVICE, service), (DEPLOYMENT, deployment)];
         Self { objects: all.map(|(path, it)| (path.to_owned(), it)).into(), writes: Vec::new() }
     }
@@ -157,9 +156,9 @@ async fn removed_annotation_and_recreated_gateway_are_applied() {
 
     let annotations = BTreeMap::from([("team".to_owned(), "web".to_owned())]);
     let former = WorkloadSpec { annotations, ..spec("edge") };
-    let former = Workload::build(&gateway("edge"), &former, &Config::for_tests()).unwrap();
+    let former = Workload::build(&gateway("edge"), former, &Config::for_tests());
     let mut harness = Harness::start(
-        Cluster::with_workload().edited(SERVICE, former.service(&Objects::default())),
+        Cluster::with_workload().edited(SERVICE, former.service(&Objects::default()).unwrap()),
     )
     .await;
     assert_eq!(harness.pass(&[spec("edge")]).await.0, requests("PATCH", &[SERVICE]));
@@ -253,8 +252,7 @@ async fn only_a_new_gateway_takes_a_fallback_name() {
 
 #[tokio::test]
 async fn several_replicas_have_exactly_one_budget() {
-    let own =
-        Workload::build(&gateway("edge"), &spec("edge"), &Config::for_tests()).unwrap().budget;
+    let own = Workload::build(&gateway("edge"), spec("edge"), &Config::for_tests()).budget;
     for (replicas, has_own, selected, expected) in [
         (1, false, "other", None),
         (2, false, "other", Some("PATCH")),

@@ -99,7 +99,7 @@ impl Job {
             match self {
                 Self::Apply(workloads) => writer.apply_first_free(gateway, &workloads).await,
                 Self::ApplyBudget { name, desired, mut existing } => {
-                    writer.apply(&name, desired, &mut existing).await
+                    writer.apply(&name, Some(desired), &mut existing).await
                 }
                 Self::Delete(objects) => writer.delete_all(&objects).await,
             }
@@ -147,7 +147,7 @@ impl Writer<'_> {
         if let Some((kind, _)) = foreign {
             return Err(WriteError::Foreign { kind, name: name.to_owned() });
         }
-        self.apply(name, workload.account.clone(), &mut objects.account).await?;
+        self.apply(name, Some(workload.account.clone()), &mut objects.account).await?;
         // A rejected Service, for example over a quota, must not block an upgrade of the pods.
         let service = self.apply(name, workload.service(&objects), &mut objects.service).await;
         let deployment = workload.deployment(&objects);
@@ -163,12 +163,13 @@ impl Writer<'_> {
     async fn apply<K: Kind>(
         &mut self,
         name: &str,
-        desired: Value,
+        desired: Option<Value>,
         existing: &mut Option<Arc<K>>,
     ) -> Result<(), WriteError> {
-        if !self.applied.is_outdated(&desired, existing.as_deref()) {
+        let Some(desired) = desired.filter(|it| self.applied.is_outdated(it, existing.as_deref()))
+        else {
             return Ok(());
-        }
+        };
         let (mut body, mut parameters) = (desired.clone(), PatchParams::apply(OPERATOR));
         // Force only the version whose owner and replicas were read.
         if let Some(version) = existing.as_deref().and_then(|it| it.resource_version()) {

@@ -20,13 +20,14 @@ fn annotated(name: &str, value: &str) -> WorkloadSpec {
 }
 
 fn build(spec: &WorkloadSpec) -> Workload {
-    Workload::build(&gateway("edge"), spec, &Config::for_tests()).unwrap()
+    Workload::build(&gateway("edge"), spec.clone(), &Config::for_tests())
 }
 
 #[test]
 fn service_selects_a_restricted_gateway_pod_and_stays_outside_the_mesh() {
     let workload = build(&annotated("sidecar-proxy-cpu-limit", "2"));
-    let mut template = workload.deployment(&Objects::default())["spec"]["template"].clone();
+    let mut template =
+        workload.deployment(&Objects::default()).unwrap()["spec"]["template"].clone();
     let container = &template["spec"]["containers"][0];
     assert_eq!(container["resources"]["limits"]["cpu"], "2");
     assert_eq!(container["securityContext"]["runAsNonRoot"], true);
@@ -35,8 +36,10 @@ fn service_selects_a_restricted_gateway_pod_and_stays_outside_the_mesh() {
     assert_eq!(template["spec"]["terminationGracePeriodSeconds"], 40);
 
     template["metadata"]["namespace"] = "shop".into();
-    let (pod, service) =
-        (decode::<Pod>(template), decode::<Service>(workload.service(&Objects::default())));
+    let (pod, service) = (
+        decode::<Pod>(template),
+        decode::<Service>(workload.service(&Objects::default()).unwrap()),
+    );
     assert!(pod::is_gateway(&pod) && pod::matches_selector(&service, &pod));
     assert_eq!(pod::target_ports(&pod, &service).collect::<Vec<_>>(), [80, 443]);
     assert_eq!(Naming::Plain.addressed_name_and_namespace(&service), None);
@@ -46,7 +49,7 @@ fn service_selects_a_restricted_gateway_pod_and_stays_outside_the_mesh() {
 fn only_a_new_account_restarts_the_pods() {
     let template = |spec: &WorkloadSpec, uid: &str| {
         let account = Some(decode(json!({"metadata": {"uid": uid}})));
-        build(spec).deployment(&Objects { account, ..Objects::default() })["spec"]["template"]
+        build(spec).deployment(&Objects { account, ..Objects::default() }).unwrap()["spec"]["template"]
             .clone()
     };
     let changed = WorkloadSpec { ports: vec![8080], ..annotated("gateway-replicas", "3") };
@@ -62,9 +65,10 @@ fn replicas_stay_within_the_range_unless_annotated() {
         [("", None, 2), ("", Some(4), 4), ("", Some(1), 2), ("", Some(9), 5), ("7", Some(4), 7)]
     {
         let spec = annotated("gateway-replicas", annotation);
-        let workload = Workload::build(&gateway("edge"), &spec, &config).unwrap();
+        let workload = Workload::build(&gateway("edge"), spec, &config);
         let deployment = Some(decode(json!({"spec": {"replicas": existing}})));
-        let deployment = workload.deployment(&Objects { deployment, ..Objects::default() });
+        let deployment =
+            workload.deployment(&Objects { deployment, ..Objects::default() }).unwrap();
         assert_eq!(deployment["spec"]["replicas"], expected, "{annotation:?} {existing:?}");
     }
 }
@@ -75,7 +79,7 @@ fn infrastructure_reaches_every_object_but_keeps_the_selector() {
     labels.extend(pairs(GATEWAY_NAME_LABEL, "other"));
     let annotations = pairs("lictor.dev/service-sync", "false");
     let workload = build(&WorkloadSpec { labels, annotations, ..spec("edge") });
-    let deployment = workload.deployment(&Objects::default());
+    let deployment = workload.deployment(&Objects::default()).unwrap();
     let template = &deployment["spec"]["template"];
     for object in [&workload.account, &workload.service, &workload.budget, &deployment, template] {
         let meta = &object["metadata"];
@@ -87,9 +91,9 @@ fn infrastructure_reaches_every_object_but_keeps_the_selector() {
 
 #[test]
 fn long_gateway_name_is_no_label_value() {
-    let workload = Workload::build(&gateway(&"a".repeat(64)), &spec("a-1f"), &Config::for_tests());
+    let workload = Workload::build(&gateway(&"a".repeat(64)), spec("a-1f"), &Config::for_tests());
     assert_eq!(
-        workload.unwrap().service(&Objects::default())["spec"]["selector"][GATEWAY_NAME_LABEL],
+        workload.service(&Objects::default()).unwrap()["spec"]["selector"][GATEWAY_NAME_LABEL],
         "a-1f"
     );
 }
@@ -104,16 +108,14 @@ fn invalid_settings_are_named() {
         (annotated("sidecar-proxy-cpu-limit", "fast"), "cpu-limit: \"fast\""),
         (annotated("gateway-workload-name", "Edge"), "workload-name: \"Edge\""),
         (annotated("gateway-source-ranges", "10.0.0.0/8,office"), "a list of networks"),
-        (annotated("gateway-node-ports", "81:30080"), "a list of listener ports"),
-        (annotated("gateway-node-ports", "80:30080,80:30081"), "a list of listener ports"),
+        (annotated("gateway-node-ports", "81:30080"), "PORT:NODE_PORT"),
+        (annotated("gateway-node-ports", "80:30080,80:30081"), "PORT:NODE_PORT"),
         (annotated("gateway-external-traffic-policy", "local"), "Cluster or Local"),
         (annotated("gateway-shutdown-delay-seconds", "5s"), "from 0 to 3600"),
         (WorkloadSpec { annotations: identity, ..spec("edge") }, "connect-service\" is reserved"),
         (WorkloadSpec { labels: status, ..spec("edge") }, "inject-status\" is reserved"),
-        (WorkloadSpec { ports: vec![80, 20200], ..spec("edge") }, "port 20200"),
     ] {
-        let problem = Workload::build(&gateway("edge"), &spec, &Config::for_tests()).unwrap_err();
-        let WorkloadProblem::InvalidParameters(message) = &problem else { panic!("{problem:?}") };
+        let message = build(&spec).invalid.unwrap();
         assert!(message.contains(expected), "{message}");
     }
 }
@@ -124,7 +126,8 @@ fn scaling_stays_until_the_setting_changes() {
         let metadata = json!({"annotations": {GATEWAY_CONFIGURED_REPLICAS: applied}});
         let deployment =
             Some(decode(json!({"metadata": metadata, "spec": {"replicas": replicas}})));
-        let deployment = build(&spec("edge")).deployment(&Objects { deployment, ..<_>::default() });
+        let deployment =
+            build(&spec("edge")).deployment(&Objects { deployment, ..<_>::default() }).unwrap();
         assert_eq!(deployment["spec"]["replicas"], expected);
     }
 }
@@ -143,15 +146,21 @@ fn annotations_configure_the_service_unless_its_type_lacks_the_field() {
         ("node-ports", "443:30443", "/spec/ports/1/nodePort", json!(30443)),
     ] {
         let mut spec = annotated(&format!("gateway-{name}"), value);
-        assert_eq!(build(&spec).service(&Objects::default()).pointer(field), Some(&expected));
+        assert_eq!(
+            build(&spec).service(&Objects::default()).unwrap().pointer(field),
+            Some(&expected)
+        );
         spec.gateway_annotations.extend(pairs("lictor.dev/gateway-service-type", "ClusterIP"));
-        assert!(Workload::build(&gateway("edge"), &spec, &Config::for_tests()).is_err(), "{name}");
+        assert!(
+            Workload::build(&gateway("edge"), spec, &Config::for_tests()).invalid.is_some(),
+            "{name}"
+        );
     }
 }
 
 #[test]
 fn existing_load_balancer_keeps_its_class_and_its_pinned_address() {
-    let addresses = vec![[192, 0, 2, 1].into()];
+    let addresses = vec![Some([192, 0, 2, 1].into())];
     let workload =
         build(&WorkloadSpec { addresses, ..annotated("gateway-load-balancer-class", "new") });
     let pinned = Some("192.0.2.1");
@@ -168,5 +177,29 @@ fn existing_load_balancer_keeps_its_class_and_its_pinned_address() {
             (expected, Some("old"))
         );
         assert!(workload.service_settings.unapplied(Some(&service)).is_some());
+    }
+}
+
+#[test]
+fn invalid_annotation_holds_back_neither_ports_nor_source_ranges() {
+    let current = json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ["10.0.0.0/8"]});
+    let existing = Objects { service: Some(decode(json!({"spec": current}))), ..<_>::default() };
+    for (name, ranges, is_created) in [
+        ("replicas", "10.0.0.1/32", true),
+        ("node-ports", "10.0.0.1/32", false),
+        ("source-ranges", "10.0.0.0/8", false),
+    ] {
+        let mut spec = annotated("gateway-source-ranges", "10.0.0.1");
+        spec.gateway_annotations.extend(pairs(&format!("lictor.dev/gateway-{name}"), "typo"));
+        let service = &build(&spec).service(&existing).unwrap()["spec"];
+        assert_eq!(
+            json!([
+                service["type"],
+                service["ports"][1]["port"],
+                service["loadBalancerSourceRanges"]
+            ]),
+            json!(["LoadBalancer", 443, [ranges]])
+        );
+        assert_eq!(build(&spec).service(&Objects::default()).is_some(), is_created, "{name}");
     }
 }
