@@ -32,16 +32,20 @@ pub(crate) async fn get_readiness(cx: Context, _: Request) -> Result<Response, H
     let has_contact =
         || server.consensus().last_contact().is_some_and(|ago| ago < MAX_LAST_CONTACT);
     // Only the leader creates the token, and it may lack a follower's setting.
+    let initial = cx.agent.role.as_ref().and_then(|it| it.initial_tokens.management.as_ref());
     let awaits_token = server.is_leader()
         && cx.agent.acl.is_enabled()
-        && cx.agent.role.as_ref().is_some_and(|it| it.initial_tokens.management.is_some());
+        && initial.is_some_and(|token| {
+            let acl = &server.store().snapshot().acl;
+            acl.bootstrap_index() == 0 && acl.token_by_secret(&token.secret_hash).is_none()
+        });
     let missing = if !server.known_leader() {
         Some("no cluster leader")
     } else if !is_voter() {
         Some("not a voter yet")
     } else if !has_contact() {
         Some("no contact with the cluster leader")
-    } else if awaits_token && server.store().snapshot().acl.bootstrap_index() == 0 {
+    } else if awaits_token {
         Some("no initial management token yet")
     } else if cx.agent.config.load().connect.enabled && server.store().snapshot().ca.is_none() {
         Some("no mesh roots")
