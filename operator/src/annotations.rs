@@ -15,6 +15,9 @@ use lictor_api::{
 
 use crate::contract::POD_NAME_VARIABLE;
 
+/// Maximum number of edits in a misspelled name.
+const MAX_TYPOS: usize = 3;
+
 /// Annotations or labels of an object.
 pub type Pairs = BTreeMap<String, String>;
 
@@ -47,6 +50,18 @@ pub fn parse<T>(
 /// Parses the annotation `name` like Go's `strconv.ParseBool`. Returns `None` if it is not set.
 pub fn boolean(pairs: &Pairs, name: &str) -> Result<Option<bool>, InvalidValue> {
     parse(pairs, name, "a boolean", parse_bool)
+}
+
+/// Fails for a misspelling of `name`. Use it where a missing annotation would admit more traffic.
+pub fn check_spelling(pairs: &Pairs, name: &str) -> Result<(), InvalidValue> {
+    let mut names = pairs.keys().filter_map(|key| {
+        key.strip_prefix(LICTOR_PREFIX).or_else(|| key.strip_prefix(CONSUL_PREFIX))
+    });
+    let typo = names.find(|it| (1..=MAX_TYPOS).contains(&strsim::osa_distance(it, name)));
+    typo.map_or(Ok(()), |typo| {
+        let expected = "the correct spelling of this name";
+        Err(InvalidValue { annotation: name.to_owned(), value: typo.to_owned(), expected })
+    })
 }
 
 /// Removes keys with Consul's prefix, for clusters that also run Consul on Kubernetes.

@@ -17,7 +17,8 @@ pub(super) fn read_clients(pairs: &Pairs) -> Result<(ClientsRecord, Option<Probl
     let proxies = annotations::list(pairs, GATEWAY_TRUSTED_PROXIES).into_iter().map(str::to_owned);
     let clients =
         ClientsRecord { proxy_protocol, trusted_hops: 0, trusted_proxies: proxies.collect() };
-    match check(clients) {
+    let spelling = annotations::check_spelling(pairs, GATEWAY_TRUSTED_PROXIES).map_err(invalid);
+    match spelling.and_then(|()| check(clients)) {
         Err(problem) if proxy_protocol => Err(problem),
         Err(problem) => Ok((ClientsRecord::default(), Some(problem))),
         Ok(clients) => {

@@ -69,7 +69,8 @@ impl<'a> ManagedGateway<'a> {
         let (mut clients, mut clients_problem) =
             read_clients(object.annotations()).unwrap_or_default();
         if clients != ClientsRecord::default() && inputs.feature_level < CLIENTS_LEVEL {
-            let message = "trusted hops and the PROXY protocol need newer lictor servers: upgrade all of them";
+            let message = "trusted hops and the PROXY protocol need newer lictor servers: \
+                           upgrade all of them";
             clients_problem = Some(Problem::new("Invalid", message));
             rejection = rejection.or(clients_problem.clone().filter(|_| clients.proxy_protocol));
             clients = ClientsRecord::default();

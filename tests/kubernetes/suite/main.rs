@@ -265,14 +265,14 @@ const PHASES: &[Phase] = &[
         sequence![
             gateway::serves_https_through_changes =>
                 "a Gateway follows intentions and Secrets, and restarts without a failed request",
-            gateway::production::has_its_applications_name => "a Gateway has its application's name",
-            gateway::production::edits_stop_no_request => "no edit stops a serving Gateway",
-            gateway::production::trusts_only_its_load_balancer =>
-                "a Gateway follows trusted hops and the PROXY protocol",
-            gateway::production::reaches_an_acme_solver => "an ACME solver needs no intention",
         ],
     ],
     &[sequence![
+        gateway::production::has_its_applications_name => "a Gateway has its application's name",
+        gateway::production::edits_stop_no_request => "no edit stops a serving Gateway",
+        gateway::production::trusts_only_its_load_balancer =>
+            "a Gateway follows trusted hops and the PROXY protocol",
+        gateway::production::reaches_an_acme_solver => "an ACME solver needs no intention",
         gateway::production::drain_fails_no_request =>
             "a node drain fails no request on kept-alive connections",
         gateway::other_class_removes_workload =>

@@ -103,7 +103,11 @@ fn stopped_finding(gateway: &GatewaySummary) -> Option<Finding> {
         let mend = match kubernetes_gateway {
             Some(object) => missing_pods_advice(object),
             // Entries are replicated, so the gateway may run in another datacenter.
-            None => format!("if it runs, see its checks and `lictor maint` on its node; to start it in this datacenter: {}", start_command(*kind, name)),
+            None => format!(
+                "if it runs, see its checks and `lictor maint` on its node; to start it in this \
+                 datacenter: {}",
+                start_command(*kind, name)
+            ),
         };
         Finding::new(Verdict::Warning, GATEWAY, text, mend)
     })

@@ -1,4 +1,5 @@
-//! Removes the records and corrects the statuses after the Gateway API is turned off or lictor is uninstalled.
+//! Removes the records and corrects the statuses after the Gateway API is turned off or lictor
+//! is uninstalled.
 
 use std::{collections::BTreeMap, convert::identity, fmt::Debug, sync::Arc};
 

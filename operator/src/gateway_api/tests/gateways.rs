@@ -304,3 +304,14 @@ fn a_mistake_in_the_client_settings_trusts_nobody() {
         assert_eq!(stored, expected, "{pairs:?}");
     }
 }
+
+#[test]
+fn misspelled_trusted_proxies_admit_no_proxy_header() {
+    let mut cluster = Cluster::with_listeners(HTTP);
+    let annotations = [("trusted-proxy", "10.0.0.0/8"), ("proxy-protocol", "true")]
+        .map(|(name, value)| (format!("lictor.dev/gateway-{name}"), value.to_owned()));
+    cluster.gateways.get_mut(&key("edge")).unwrap().metadata.annotations = Some(annotations.into());
+    let outputs = cluster.translate();
+    assert_condition(&gateway_status(&outputs, "edge").conditions, "Accepted", "False Invalid");
+    assert!(outputs.records.is_empty());
+}

@@ -32,7 +32,8 @@ pub(super) struct ServiceSettings {
     addresses: Vec<Option<IpAddr>>,
     /// The chart's class applies only to new load balancers.
     annotated_class: Option<String>,
-    /// The first invalid annotation. The Service then follows only its listeners and source ranges.
+    /// The first invalid annotation. The Service then follows only its listeners, its source
+    /// ranges and the type `ClusterIP`.
     pub(super) invalid: Option<InvalidValue>,
 }
 
@@ -44,17 +45,23 @@ impl ServiceSettings {
         selector: Pairs,
     ) -> Self {
         let node_ports = read_node_ports(settings, &workload.ports);
+        let is_internal = annotations::get(settings, GATEWAY_SERVICE_TYPE) == Some(CLUSTER_IP);
+        let pinned = node_ports.as_ref().ok().filter(|_| !is_internal);
         let describe = |&port: &u16| ServicePort {
             name: Some(format!("port-{port}")),
             protocol: Some("TCP".to_owned()),
             port: port.into(),
             target_port: Some(IntOrString::Int(port.into())),
-            node_port: node_ports.as_ref().ok().and_then(|it| it.get(&port).copied()),
+            node_port: pinned.and_then(|it| it.get(&port).copied()),
             app_protocol: None,
         };
         let ports = Some(workload.ports.iter().map(describe).collect());
         let (exposure, invalid) = match node_ports.and_then(|_| read_exposure(settings, defaults)) {
             Ok(exposure) => (exposure, None),
+            Err(invalid) if is_internal => (
+                ServiceSpec { type_: Some(CLUSTER_IP.to_owned()), ..<_>::default() },
+                Some(invalid),
+            ),
             Err(invalid) => {
                 let load_balancer_source_ranges = read_ranges(settings).ok().flatten();
                 (ServiceSpec { load_balancer_source_ranges, ..<_>::default() }, Some(invalid))
@@ -73,7 +80,7 @@ impl ServiceSettings {
     /// Keeps the immutable fields of `existing`, so that Kubernetes accepts the other changes.
     pub(super) fn spec(&self, existing: Option<&Service>) -> ServiceSpec {
         let (mut spec, current) = (self.spec.clone(), existing.and_then(|it| it.spec.as_ref()));
-        if let Some(current) = current.filter(|_| self.invalid.is_some()).cloned() {
+        if let Some(current) = current.filter(|_| spec.type_.is_none()).cloned() {
             let ranges = spec.load_balancer_source_ranges.filter(|_| is_load_balancer(&current));
             spec.load_balancer_source_ranges = ranges.or(current.load_balancer_source_ranges);
             (spec.type_, spec.external_traffic_policy) =
@@ -133,6 +140,7 @@ fn read_exposure(settings: &Pairs, defaults: &GatewayApi) -> Result<ServiceSpec,
 }
 
 fn read_ranges(settings: &Pairs) -> Result<Option<Vec<String>>, InvalidValue> {
+    annotations::check_spelling(settings, GATEWAY_SOURCE_RANGES)?;
     let network =
         |text: &str| text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok();
     let read = |text: &str| {

@@ -203,3 +203,23 @@ fn invalid_annotation_holds_back_neither_ports_nor_source_ranges() {
         assert_eq!(build(&spec).service(&Objects::default()).is_some(), is_created, "{name}");
     }
 }
+
+#[test]
+fn misspelled_source_ranges_create_no_load_balancer() {
+    for name in ["gateway-source-range", "gateway-sourceRanges", "gateway-soruce-ranges"] {
+        let workload = build(&annotated(name, "10.0.0.0/8"));
+        assert_eq!(workload.service(&Objects::default()), None, "{name}");
+        assert!(workload.invalid.unwrap().contains(name));
+    }
+}
+
+#[test]
+fn leftover_annotations_keep_no_internal_gateway_public() {
+    let current = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local"});
+    let existing = Objects { service: Some(decode(json!({"spec": current}))), ..<_>::default() };
+    let mut spec = annotated("gateway-service-type", "ClusterIP");
+    let expected = build(&spec).service(&existing).unwrap();
+    spec.gateway_annotations.extend(pairs("lictor.dev/gateway-source-ranges", "10.0.0.0/8"));
+    spec.gateway_annotations.extend(pairs("lictor.dev/gateway-node-ports", "443:30443"));
+    assert_eq!(build(&spec).service(&existing).unwrap()["spec"], expected["spec"]);
+}
