@@ -145,6 +145,8 @@ pub struct Config {
     pub log_level: String,
     /// Whether to log one JSON object per line.
     pub log_json: bool,
+    /// Whether a rebuild also waits if the servers' data is from an installation without records here.
+    pub require_security_records: bool,
     pub inject: Inject,
     pub sidecar: Sidecar,
     pub dns: Dns,

@@ -195,10 +195,12 @@ impl BackgroundTasks {
         let config = agent.config.load_full();
         let parts = (role.rebuild.clone(), role.server.clone(), agent.forwarder.clone());
         let is_primary = !config.is_secondary_server();
+        let declared = config.kubernetes_secondaries.clone();
         // Safe to restart after a panic: the task asks all secondaries again.
         self.tasks.restart_until_shutdown("rebuild.secondaries", move || {
             let (monitor, server, forwarder) = parts.clone();
-            async move { monitor.watch_secondaries(&server, &forwarder, is_primary).await }
+            let declared = declared.clone();
+            async move { monitor.watch_secondaries(&server, &forwarder, is_primary, &declared).await }
         });
         if let Some(kubernetes) = agent.kubernetes.clone() {
             let parts =

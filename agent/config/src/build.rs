@@ -147,6 +147,7 @@ pub fn build_with_templates(
         node_meta: node_meta(source.node_meta.clone())?,
         locality: locality(&source.locality),
         primary_datacenter: self::datacenter("primary_datacenter", primary, &datacenter)?,
+        kubernetes_secondaries: kubernetes_secondaries(&source.kubernetes_secondaries)?,
         datacenter,
         domain: domain("domain", source.domain.as_deref().unwrap_or(DEFAULT_DOMAIN))?,
         alt_domain: domain("alt_domain", source.alt_domain.as_deref().unwrap_or_default())?,
@@ -206,7 +207,7 @@ pub fn build_with_templates(
         warnings,
     };
     addresses::check_port_conflicts(&config)?;
-    Ok(mesh::with_secondary_ca_warnings(config))
+    Ok(mesh::with_secondary_ca_warnings(mesh::with_primary_only_warning(config)))
 }
 
 /// Evaluates address templates and replaces unusable values. Returns the warnings so far.
@@ -304,6 +305,10 @@ fn datacenter(key: &str, given: Option<&str>, default: &str) -> Result<String, C
         ));
     }
     Ok(name)
+}
+
+fn kubernetes_secondaries(names: &[String]) -> Result<Vec<String>, ConfigError> {
+    names.iter().map(|name| datacenter("kubernetes_secondaries", Some(name), "")).collect()
 }
 
 /// Validates a DNS domain and returns it in lowercase, without leading or trailing dots.

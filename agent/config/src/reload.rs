@@ -76,6 +76,7 @@ fn top_level(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
             serf_lan_port: "ports.serf_lan",
             kubernetes: "kubernetes",
             autopilot: "autopilot",
+            kubernetes_secondaries: "kubernetes_secondaries",
             pid_file: "pid_file",
             auto_reload: "auto_reload_config",
         }

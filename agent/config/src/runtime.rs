@@ -63,6 +63,8 @@ pub struct RuntimeConfig {
     pub bootstrap_expect: u32,
     /// The authoritative datacenter for config entries and ACL data. `key: primary_datacenter`
     pub primary_datacenter: String,
+    /// Empty except on the primary's servers. `key: kubernetes_secondaries`
+    pub kubernetes_secondaries: Vec<String>,
     /// Directory for state; `None` with `-dev`. `key: data_dir`
     pub data_dir: Option<PathBuf>,
     /// Bind address for server RPC and gossip. `key: bind_addr`

@@ -85,6 +85,13 @@ section! {
                 default: "`datacenter`", bounds: "letters, digits, `-` and `_`", reload: Restart,
                 example: r#""main""#
             },
+            /// Secondary datacenters that have a Kubernetes operator. A primary without an operator
+            /// then detects the loss of their custom resources, even if it starts with empty or very
+            /// old data while they are unreachable. Its proxies wait until they respond.
+            kubernetes_secondaries: Vec<String> {
+                default: "none", bounds: "names of other datacenters", reload: Restart,
+                example: r#"["cloud"]"#
+            },
             /// Runs a server, which keeps the cluster's state, instead of a client agent.
             server: Option<bool> {
                 default: "false; true with `-dev`", bounds: "none", reload: Restart,

@@ -1,5 +1,6 @@
 //! Collects the [`SecurityRecords`] of a state.
 
+use jiff::Timestamp;
 use lictor_api::{
     contract::{META_K8S_CLUSTER, META_POD_UID},
     names::fold,
@@ -9,7 +10,7 @@ use lictor_api::{
         config_entry::{
             ConfigEntry, JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
         },
-        security_records::SecurityRecords,
+        security_records::{Origin, SecurityRecords},
     },
 };
 use lictor_core::state::State;
@@ -20,7 +21,7 @@ const SAVED_KINDS: [&str; 5] =
 
 /// With `cluster`, the running pods of other clusters are omitted.
 pub fn collect(state: &State, datacenter: &str, cluster: Option<&str>) -> SecurityRecords {
-    let mut records = SecurityRecords::default();
+    let mut records = SecurityRecords { origin: origin(state), ..<_>::default() };
     for (service, pods) in state.catalog.revoked() {
         records.pods.entry(service.as_str().to_owned()).or_default().0.extend(pods.keys());
     }
@@ -40,6 +41,17 @@ pub fn collect(state: &State, datacenter: &str, cluster: Option<&str>) -> Securi
         records.version = records.remote_entries.first().map(|_| state.entries_version());
     }
     records
+}
+
+fn origin(state: &State) -> Option<Origin> {
+    let ca = state.ca.as_ref()?;
+    let claimed = state.claims.list().filter_map(|it| it.since.parse::<Timestamp>().ok());
+    Some(Origin {
+        trust_domain: ca.cluster_id.clone(),
+        roots: ca.roots.iter().map(|it| it.id.clone()).collect(),
+        is_restored: state.restored_at() > 0,
+        first_claim: claimed.min().map(Timestamp::as_second),
+    })
 }
 
 /// Returns a hash of the restricting entries that the operators of `datacenter` have written.

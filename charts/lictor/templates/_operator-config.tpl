@@ -76,6 +76,9 @@
 {{- if eq (toString $inject.transparentProxy.defaultCallerAddress) "false" }}
 {{- $_ := set $sidecar.transparentProxy "callerAddress" false }}
 {{- end }}
+{{- if include "lictor.isStrict" . }}
+{{- $_ := set $config "requireSecurityRecords" true }}
+{{- end }}
 {{- if $global.federation.enabled }}
 {{- $_ := set $config.servers "federated" true }}
 {{- end }}

@@ -22,3 +22,8 @@
 {{- $_ := set $root.Values.global "enableConsulNamespaces" true }}
 {{- end }}
 {{- end }}
+
+{{/* Not empty if the strict profile applies. */}}
+{{- define "lictor.isStrict" -}}
+{{- if and (eq (toString .Values.global.profile) "strict") .Values.connectInject.enabled }}true{{ end }}
+{{- end }}

@@ -85,10 +85,11 @@ impl Monitor<'_> {
             let started = Instant::now();
             if !self.context.rebuild.is_done() {
                 let saved = self.checkpoint.borrow().state.clone();
-                security_records::restore(self.context, &saved, self.records).await;
+                let loss = security_records::restore(self.context, &saved, self.records).await;
                 tracing::info!(duration = ?started.elapsed(), "the servers' state is complete");
                 // A damaged checkpoint may have caused the rebuild.
-                self.checkpoint.send_modify(|_| {});
+                self.checkpoint
+                    .send_modify(|it| it.state.records_loss = loss.or(saved.records_loss));
             }
             let report = |error: Option<String>| {
                 self.checkpoint.send_if_modified(|it| {
@@ -184,7 +185,7 @@ impl Monitor<'_> {
         let state = LastCompleteState {
             position: Some(position),
             clusters: clusters.into_keys().collect(),
-            records_error: self.checkpoint.borrow().state.records_error.clone(),
+            ..self.checkpoint.borrow().state.clone()
         };
         self.checkpoint.send_if_modified(|it| it.update(state, claims, &pod_names));
         Ok(())

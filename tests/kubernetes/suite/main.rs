@@ -323,6 +323,7 @@ const PHASES_WITH_OWN_RELEASE: &[Phase] = &[&[sequence![
     adoption::refused_callers_have_names => "logs, top and suggest name the refused callers",
     rebuild::older_snapshot => "proxies keep their rules from a restore until the rebuild ends",
     rebuild::lost_volume => "empty servers get the same names, and no deny lapses",
+    rebuild::new_release => "a new release trusts old data only with its records, or on request",
     adoption::remove_release => "the release with the strict profile is removed",
     datacenters::secondary_shares_the_mesh =>
         "a secondary datacenter shares calls, failover, gateways and intentions with plain agents",

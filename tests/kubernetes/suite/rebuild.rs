@@ -98,6 +98,24 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     allowed.finish(true);
 }
 
+/// The volumes and the records survive an uninstall. Without the records, the data could be an older
+/// copy that lacks revocations.
+pub(crate) fn new_release(cluster: &Cluster) {
+    let helm = |command: &str, input: &str| {
+        let arguments = Vec::from_iter(["-n", SYSTEM].into_iter().chain(command.split(' ')));
+        cluster.run("helm", &arguments, input).unwrap_or_else(|error| panic!("{error}"))
+    };
+    let (names, values) = (owners(cluster), helm("get values lictor -o json", ""));
+    helm("uninstall lictor --wait --cascade foreground", "");
+    saved_records(cluster, 1);
+    cluster.kubectl(&["-n", SYSTEM, "delete", RECORDS]);
+    helm("install lictor charts/lictor -f -", &values);
+    wait_for_text("the rebuild waits for the records", || Ok(doctor(cluster)));
+    cluster.kubectl(&["-n", SYSTEM, "patch", RECORDS, "-p", r#"{"data":{"accept-loss":"true"}}"#]);
+    wait_for_rebuild(cluster, &names);
+    wait_for_text("deleted pods may have valid certificates", || Ok(doctor(cluster)));
+}
+
 /// No server runs, so the sidecars need their saved state.
 fn restart_sidecars_of_api(cluster: &Cluster) {
     let pods = cluster.kubectl(&[

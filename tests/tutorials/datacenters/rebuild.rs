@@ -132,3 +132,25 @@ fn snapshot_makes_only_a_new_cluster_wait_for_a_silent_secondary() {
     primary.restart();
     assert!(primary.allows("db"));
 }
+
+#[test]
+fn empty_primary_waits_for_a_declared_secondary() {
+    let [undeclared, _secondary] = start();
+    eventually("the warning", || {
+        json!(undeclared.findings()).to_string().contains("to kubernetes_secondaries").then_some(())
+    });
+
+    let primary = Member::primary(&json!({"kubernetes_secondaries": ["DC2"]}));
+    primary.wait_for_logged_warning(&["proxies wait for them"]);
+    assert_waits(&primary);
+    let secondary = primary.secondary("dc2", &json!({}));
+    primary.wait_for_status(DECISION, 200);
+    let wait_for_warning = |expected: bool| {
+        let has_warning =
+            || json!(primary.findings()).to_string().contains("kubernetes_secondaries");
+        eventually("the findings", || (has_warning() == expected).then_some(()));
+    };
+    wait_for_warning(true);
+    sync(&secondary, "deny");
+    wait_for_warning(false);
+}

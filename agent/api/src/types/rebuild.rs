@@ -74,6 +74,18 @@ pub struct LastCompleteState {
     /// The reason why the [security records](super::security_records) are not saved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub records_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub records_loss: Option<RecordsLoss>,
+}
+
+/// A rebuild without complete security records. Deleted pods may still have valid certificates.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RecordsLoss {
+    /// Unix seconds.
+    pub time: i64,
+    /// The IDs of the roots that were trusted then.
+    pub roots: BTreeSet<String>,
 }
 
 /// A reason why a rebuild could be incomplete.
@@ -109,6 +121,19 @@ pub enum RebuildRisk {
     /// An awaited secondary does not respond.
     SilentSecondary {
         datacenter: String,
+    },
+    /// `kubernetes_secondaries` lacks a secondary that has an operator.
+    UndeclaredSecondary {
+        datacenter: String,
+    },
+    /// `kubernetes_secondaries` names a datacenter without a known operator.
+    UnknownSecondary {
+        datacenter: String,
+    },
+    /// See [`RecordsLoss`].
+    LostRevocations {
+        /// RFC 3339.
+        until: String,
     },
     /// A risk that a newer server reports.
     #[serde(other)]

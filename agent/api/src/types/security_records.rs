@@ -29,6 +29,22 @@ pub struct SecurityRecords {
     /// Whether the requested version is missing from the servers' history.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_version_lost: bool,
+    /// `None` without a CA.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
+}
+
+/// Shows whether the servers' CA may have signed for pods that the saved records lack.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Origin {
+    /// Without `.consul`.
+    pub trust_domain: String,
+    /// The IDs of the trusted roots.
+    pub roots: BTreeSet<String>,
+    pub is_restored: bool,
+    /// The Unix time of the oldest claim.
+    pub first_claim: Option<i64>,
 }
 
 /// Identifies the config entries of a primary datacenter, even if a rollback reuses the index.

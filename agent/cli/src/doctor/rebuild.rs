@@ -139,6 +139,25 @@ fn risk_finding(risk: &RebuildRisk) -> Finding {
             );
             return Finding::new(Verdict::Broken, SUBJECT, text, fix);
         }
+        RebuildRisk::UndeclaredSecondary { datacenter } => (
+            format!(
+                "if the servers lose their data while {datacenter} is unreachable, proxies lose the \
+                 denies of its custom resources"
+            ),
+            "add that datacenter to kubernetes_secondaries, and restart the servers one at a time",
+        ),
+        RebuildRisk::UnknownSecondary { datacenter } => (
+            format!("kubernetes_secondaries lists {datacenter}, which is no secondary with an operator"),
+            "correct or remove that name; after a restart of all servers, proxies wait until it responds",
+        ),
+        RebuildRisk::LostRevocations { until } => {
+            let text = format!(
+                "the servers' data came back without its security records; if that data is \
+                 outdated, deleted pods may have valid certificates until {until}"
+            );
+            let fix = "rotate the mesh root CA, and remove the old root; see docs/kubernetes/rebuild.md#lost-records";
+            return Finding::new(Verdict::Warning, "revocations", text, fix);
+        }
         RebuildRisk::Unknown => {
             ("the servers report an unknown risk".to_owned(), "use the CLI of the servers' version")
         }

@@ -45,6 +45,17 @@ pub(super) fn connect(
     })
 }
 
+pub(super) fn with_primary_only_warning(mut config: RuntimeConfig) -> RuntimeConfig {
+    if !config.kubernetes_secondaries.is_empty() && (!config.server || config.is_secondary_server())
+    {
+        config.kubernetes_secondaries.clear();
+        let text =
+            "kubernetes_secondaries is ignored; set it on the servers of the primary datacenter";
+        config.warnings.push(text.to_owned());
+    }
+    config
+}
+
 /// Adds a warning for each setting of a root that a secondary datacenter does not create.
 pub(super) fn with_secondary_ca_warnings(mut config: RuntimeConfig) -> RuntimeConfig {
     if !config.is_secondary_server() || !config.connect.enabled {

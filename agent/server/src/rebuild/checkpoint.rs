@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use lictor_api::types::{
     rebuild::{
         CHECKPOINT_CONFIG_MAP, CHECKPOINT_KEY, LastCompleteState, RebuildRisk, RebuildState,
-        StatePosition,
+        RecordsLoss, StatePosition,
     },
     security_records::{ACCEPT_LOSS_KEY, RECORDS_KEY, SECURITY_RECORDS_CONFIG_MAP},
 };
 use lictor_auth::kubernetes::{Kubernetes, KubernetesError};
-use lictor_core::state::WatchSet;
+use lictor_core::state::{WatchSet, certificate_authority::CertificateAuthority};
 use lictor_mesh::rebuild;
 use tokio::time::sleep;
 
@@ -33,9 +34,14 @@ impl RebuildMonitor {
             sleep(pause(&self.checkpoint_risk)).await;
             let risk = match expected {
                 None => None,
-                Some(expected) => checkpoint_risk(read_checkpoint(kubernetes).await, &expected)
-                    .or((!kubernetes.requires_checkpoint())
-                        .then_some(RebuildRisk::OptionalCheckpoint)),
+                Some(expected) => {
+                    let checkpoint = read_checkpoint(kubernetes).await;
+                    let loss = checkpoint.as_ref().ok().and_then(|it| it.records_loss.clone());
+                    checkpoint_risk(checkpoint, &expected)
+                        .or_else(|| revocation_risk(&loss?, server.store().snapshot().ca.as_ref()?))
+                        .or((!kubernetes.requires_checkpoint())
+                            .then_some(RebuildRisk::OptionalCheckpoint))
+                }
             };
             self.checkpoint_risk.store(risk.map(Arc::new));
         }
@@ -57,6 +63,14 @@ fn checkpoint_risk(
         Ok(_) => Some(RebuildRisk::OutdatedCheckpoint),
         Err(error) => Some(unreadable(&error)),
     }
+}
+
+fn revocation_risk(loss: &RecordsLoss, ca: &CertificateAuthority) -> Option<RebuildRisk> {
+    let until =
+        Timestamp::from_second(loss.time.saturating_add_unsigned(ca.max_leaf_lifetime_secs()))
+            .ok()?;
+    (Timestamp::now() < until && ca.roots.iter().any(|root| loss.roots.contains(&root.id)))
+        .then(|| RebuildRisk::LostRevocations { until: until.to_string() })
 }
 
 /// A missing or invalid checkpoint counts as empty, as it does for the operator.

@@ -4,7 +4,8 @@
 //! is lost only while a server is down, so each server asks until a secondary has confirmed it.
 //!
 //! INVARIANT: if a secondary with an operator is silent, a starting server needs a checkpoint or a
-//! running peer. Without them, all proxies wait for that secondary.
+//! running peer. Without them, all proxies wait for that secondary. Lost data may not show the
+//! operator, so the configuration can declare it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -75,12 +76,16 @@ impl RebuildMonitor {
         server: &Server,
         forwarder: &Arc<Forwarder>,
         is_primary: bool,
+        declared: &[String],
     ) {
         let [startup_end, last_hold] = [STARTUP_WAIT, LAST_HOLD].map(|it| Instant::now() + it);
         let (mut servers, mut confirmed) = (forwarder.servers().changes(), BTreeMap::new());
         loop {
-            let names = due_secondaries(server, forwarder, is_primary, &confirmed);
+            let mut names = due_secondaries(server, forwarder, is_primary, &confirmed);
             let has_served = *self.has_asked_secondaries.borrow();
+            names.extend(
+                declared.iter().filter(|it| !has_served && *it != forwarder.datacenter()).cloned(),
+            );
             let is_starting = !has_served && Instant::now() < startup_end;
             let deadline =
                 if is_starting { startup_end } else { Instant::now() + RESPONSE_TIMEOUT };
@@ -95,7 +100,8 @@ impl RebuildMonitor {
                 compare(server, name, copy, !has_served || Instant::now() < last_hold).await
             }))
             .await;
-            let (mut is_settled, mut risks) = (true, Vec::new());
+            let (mut is_settled, mut risks) =
+                (true, self.declaration_risks(server, is_primary, declared));
             for (datacenter, result) in names.into_iter().zip(results) {
                 match result {
                     Ok(Comparison::Confirmed) => drop(confirmed.insert(datacenter, Instant::now())),
@@ -105,7 +111,14 @@ impl RebuildMonitor {
                         is_settled &= has_served
                             || confirmed.contains_key(&datacenter)
                             || Instant::now() >= startup_end
-                                && self.start_without(server, &datacenter).await.unwrap_or(false);
+                                && self
+                                    .start_without(
+                                        server,
+                                        &datacenter,
+                                        declared.contains(&datacenter),
+                                    )
+                                    .await
+                                    .unwrap_or(false);
                         if server
                             .store()
                             .snapshot()
@@ -133,21 +146,50 @@ impl RebuildMonitor {
         }
     }
 
+    /// Reports the differences between the configuration and the known operators.
+    fn declaration_risks(
+        &self,
+        server: &Server,
+        is_primary: bool,
+        declared: &[String],
+    ) -> Vec<RebuildRisk> {
+        let cluster = server.store().snapshot().cluster.clone();
+        let needs_declaration = is_primary && !self.has_checkpoint.load(Relaxed);
+        let missing = cluster
+            .kubernetes_secondaries
+            .iter()
+            .filter(|it| needs_declaration && !declared.contains(it));
+        let unknown = declared.iter().filter(|it| {
+            !cluster.kubernetes_secondaries.contains(*it)
+                && !cluster.awaited_secondaries.contains(*it)
+        });
+        (missing.cloned().map(|datacenter| RebuildRisk::UndeclaredSecondary { datacenter }))
+            .chain(unknown.cloned().map(|datacenter| RebuildRisk::UnknownSecondary { datacenter }))
+            .collect()
+    }
+
     /// Begins the wait for a silent secondary if necessary. Returns false if that is undecided.
-    async fn start_without(&self, server: &Server, name: &str) -> Result<bool, ServerError> {
+    async fn start_without(
+        &self,
+        server: &Server,
+        name: &str,
+        is_declared: bool,
+    ) -> Result<bool, ServerError> {
         let state = server.store().snapshot();
         let cluster = &state.cluster;
+        let can_wait = cluster.feature_level >= REBUILD_LEVEL;
         // An operator's first entries, and those of an older version, precede its record.
-        if !(cluster.kubernetes_secondaries.contains(name) || has_entries_of(&state, name))
-            || cluster.feature_level < REBUILD_LEVEL
+        let is_recorded =
+            cluster.kubernetes_secondaries.contains(name) || has_entries_of(&state, name);
+        if !(is_declared || is_recorded && can_wait)
             || cluster.awaited_secondaries.contains(name)
             || self.has_checkpoint.load(Relaxed)
             || continues_checked_peer(server).await?
         {
             return Ok(true);
         }
-        // The checkpoint may still arrive.
-        if server.startup_check() == StartupCheck::Pending {
+        // The checkpoint may still arrive, and the leader raises the feature level of old data.
+        if server.startup_check() == StartupCheck::Pending || !can_wait {
             return Ok(false);
         }
         // A server that was cut off from running peers must not make their proxies wait.

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::{api::core::v1::ConfigMap, jiff::Timestamp};
 use kube::{
     Api,
     api::{Patch, PatchParams},
@@ -17,9 +17,10 @@ use lictor_api::{
     types::{
         claim::{ClaimChanges, EndedPod},
         config_entry::{ConfigEntry, SERVICE_INTENTIONS},
-        rebuild::LastCompleteState,
+        rebuild::{LastCompleteState, RecordsLoss},
         security_records::{
-            ACCEPT_LOSS_KEY, RECORDS_KEY, SECURITY_RECORDS_CONFIG_MAP as NAME, SecurityRecords,
+            ACCEPT_LOSS_KEY, Origin, RECORDS_KEY, SECURITY_RECORDS_CONFIG_MAP as NAME,
+            SecurityRecords,
         },
     },
 };
@@ -54,6 +55,10 @@ enum Error {
     Missing,
     #[error("the ConfigMap is outdated, because its last write failed: {0}")]
     Outdated(String),
+    #[error(
+        "the servers' data is from another installation, whose deleted pods the ConfigMap lacks"
+    )]
+    OtherInstallation,
 }
 
 /// The newest records that this process has read. They replace a ConfigMap that cannot be written.
@@ -68,11 +73,18 @@ pub(super) async fn restore(
     context: &Context<HttpServers>,
     checkpoint: &LastCompleteState,
     last_read: &LastRead,
-) {
+) -> Option<RecordsLoss> {
     context.rebuild.wait_for(Stage::SecurityRecords).await;
     let pass = context.rebuild.begin_pass(&[Stage::SecurityRecords]);
     let (mut backoff, mut last_error) = (backoff(), LastError::default());
-    while let Err(error) = try_restore(context, checkpoint, last_read).await {
+    loop {
+        let error = match try_restore(context, checkpoint, last_read).await {
+            Ok(loss) => {
+                pass.complete();
+                return loss;
+            }
+            Err(error) => error,
+        };
         count_failure("checkpoint");
         if last_error.is_new(&error) {
             tracing::warn!(
@@ -84,30 +96,68 @@ pub(super) async fn restore(
         pass.block(format!("the records of the ConfigMap {NAME}"));
         sleep(backoff.next_pause()).await;
     }
-    pass.complete();
 }
 
 async fn try_restore(
     context: &Context<HttpServers>,
     checkpoint: &LastCompleteState,
     last_read: &LastRead,
-) -> Result<(), Error> {
+) -> Result<Option<RecordsLoss>, Error> {
     let map = match api(context).get_opt(NAME).await {
         // COMPAT: an older chart has no such ConfigMap, and grants no access to it.
         Err(kube::Error::Api(status)) if status.code == 403 => None,
         other => other.map_err(Box::new)?,
     };
-    let data = map.and_then(|map| map.data).unwrap_or_default();
+    let ConfigMap { data, metadata, .. } = map.unwrap_or_default();
+    let (data, has_lost_state) = (data.unwrap_or_default(), context.rebuild.has_lost_state());
     // Only a state that was lost after a checkpoint is certain to have had records.
-    let is_needed = context.rebuild.has_lost_state() && checkpoint.position.is_some();
-    let saved =
+    let is_needed = has_lost_state && checkpoint.position.is_some();
+    let mut saved =
         select_records(&data, last_read.borrow().as_ref(), is_needed.then_some(checkpoint))?;
-    apply(&context.servers, &saved).await?;
+    // A new installation must not get the entries in the kept records of an earlier one.
+    saved.version.take_if(|_| !has_lost_state);
+    let origin = apply(&context.servers, &saved).await?.filter(|_| has_lost_state);
+    let created = metadata.creation_timestamp.map_or(i64::MAX, |it| it.0.as_second());
+    let is_accepted = is_loss_accepted(&data);
+    let uncovered = origin.filter(|it| is_accepted || !covers(&data, &saved, created, it));
+    if uncovered.is_some() && !is_accepted && context.config.require_security_records {
+        // They are applied, and would hide the records that an administrator now copies in.
+        last_read.send_replace(None);
+        return Err(Error::OtherInstallation);
+    }
     if data.contains_key(ACCEPT_LOSS_KEY) {
         let patch = Patch::Merge(json!({"data": {ACCEPT_LOSS_KEY: null}}));
         api(context).patch(NAME, &PatchParams::default(), &patch).await.map_err(Box::new)?;
     }
-    Ok(())
+    Ok(uncovered.map(|origin| {
+        tracing::warn!(
+            config_map = NAME,
+            "continuing without complete records; deleted pods may be trusted again"
+        );
+        RecordsLoss { time: Timestamp::now().as_second(), roots: origin.roots }
+    }))
+}
+
+fn is_loss_accepted(data: &BTreeMap<String, String>) -> bool {
+    data.get(ACCEPT_LOSS_KEY).is_some_and(|it| it == "true")
+}
+
+/// The ConfigMap has this key for each CA whose pods it has recorded.
+fn coverage_key(origin: &Origin) -> String {
+    format!("trust-domain.{}", origin.trust_domain)
+}
+
+/// Returns whether a ConfigMap from the Unix time `created` has all pods of the servers' CA.
+fn covers(
+    data: &BTreeMap<String, String>,
+    saved: &SecurityRecords,
+    created: i64,
+    origin: &Origin,
+) -> bool {
+    let is_new_ca = !origin.is_restored && origin.first_claim.is_none_or(|time| time >= created);
+    is_new_ca
+        || data.contains_key(&coverage_key(origin))
+        || saved.origin.as_ref().is_some_and(|it| it.trust_domain == origin.trust_domain)
 }
 
 /// Fails unless the records are complete for the `lost` state.
@@ -118,11 +168,7 @@ fn select_records(
 ) -> Result<SecurityRecords, Error> {
     let text = last_read.or(data.get(RECORDS_KEY)).ok_or(Error::Missing);
     let records = text.and_then(|text| Ok(serde_json::from_str(text)?));
-    if data.get(ACCEPT_LOSS_KEY).is_some_and(|it| it == "true") {
-        tracing::warn!(
-            config_map = NAME,
-            "the loss of records was accepted; deleted pods may be trusted again"
-        );
+    if is_loss_accepted(data) {
         return Ok(records.unwrap_or_default());
     }
     match (records, lost.map(|it| &it.records_error)) {
@@ -132,10 +178,10 @@ fn select_records(
     }
 }
 
-async fn apply(servers: &HttpServers, saved: &SecurityRecords) -> Result<(), Error> {
+async fn apply(servers: &HttpServers, saved: &SecurityRecords) -> Result<Option<Origin>, Error> {
     let version = saved.version.as_ref().map(|it| json!(it).to_string());
     let query = version.as_deref().map(|json| ("version", json));
-    let Some(current) = servers.security_records(query.as_slice()).await? else { return Ok(()) };
+    let Some(current) = servers.security_records(query.as_slice()).await? else { return Ok(None) };
     for ended in ended_pods(saved, &current).chunks(PODS_PER_BATCH) {
         servers.claim(&ClaimChanges { ended: ended.to_vec(), ..<_>::default() }).await?;
     }
@@ -146,7 +192,7 @@ async fn apply(servers: &HttpServers, saved: &SecurityRecords) -> Result<(), Err
     for entry in written {
         servers.overwrite_entry(entry).await?;
     }
-    Ok(())
+    Ok(current.origin)
 }
 
 /// Returns the saved pods that the rebuild has neither registered nor revoked.
@@ -194,13 +240,16 @@ pub(super) async fn keep_saved(
         sleep(pause).await;
         pause = POLL_INTERVAL;
         // The other controllers report unreachable servers.
-        let Ok(Some(text)) = read(context).await else { continue };
+        let Ok(Some(records)) = read(context).await else { continue };
+        let text = json!(records).to_string();
         last_read.send_replace(Some(text.clone()));
         pause += Duration::from_secs(text.len() as u64 / SAVED_BYTES_PER_SECOND);
         if text == saved && Instant::now() < rewrite_at {
             continue;
         }
-        let patch = Patch::Merge(json!({"data": {RECORDS_KEY: text}}));
+        let mut data = BTreeMap::from([(RECORDS_KEY.to_owned(), text.as_str())]);
+        data.extend(records.origin.map(|origin| (coverage_key(&origin), "")));
+        let patch = Patch::Merge(json!({"data": data}));
         let Err(error) = api(context).patch(NAME, &PatchParams::default(), &patch).await else {
             (saved, rewrite_at, last_error) =
                 (text, Instant::now() + REWRITE_INTERVAL, <_>::default());
@@ -223,11 +272,11 @@ pub(super) async fn keep_saved(
     }
 }
 
-async fn read(context: &Context<HttpServers>) -> Result<Option<String>, ServersError> {
+async fn read(context: &Context<HttpServers>) -> Result<Option<SecurityRecords>, ServersError> {
     let records = context.servers.security_records(&[("cluster", &context.config.cluster)]).await?;
     // The fence is checked before the read, so a restore could have come in between.
     context.servers.rebuild_status().await?;
-    Ok(records.map(|records| json!(records).to_string()))
+    Ok(records)
 }
 
 #[cfg(test)]
@@ -259,6 +308,24 @@ mod tests {
                 select_records(&data, last_read, lost).ok().map(|it| it.pods.len())
             });
             assert_eq!(found, expected, "{stored:?} {lost:?}");
+        }
+    }
+
+    #[test]
+    fn records_cover_their_own_cas_and_a_new_one() {
+        let origin = |name: &str| Origin { trust_domain: name.to_owned(), ..<_>::default() };
+        let data = BTreeMap::from([(coverage_key(&origin("first")), String::new())]);
+        let saved = SecurityRecords { origin: Some(origin("last")), ..<_>::default() };
+        for (name, is_restored, first_claim, expected) in [
+            ("first", true, Some(1), true),
+            ("last", true, Some(1), true),
+            ("other", false, None, true),
+            ("other", false, Some(9), true),
+            ("other", false, Some(1), false),
+            ("other", true, None, false),
+        ] {
+            let origin = Origin { is_restored, first_claim, ..origin(name) };
+            assert_eq!(covers(&data, &saved, 5, &origin), expected, "{origin:?}");
         }
     }
 
