@@ -531,6 +531,7 @@ mesh:
 gatewayAPI:
   # If true, the operator may read all Secrets in the cluster, and manage all Deployments, Services and ServiceAccounts.
   # If null, the Gateway API is on only if Consul's values connectInject.apiGateway or apiGateway are set.
+  # If false, in a cluster with that API, the operator may still mark the statuses of its Gateways as disabled.
   # @schema [true, false, null]
   enabled: null
   # GatewayClasses that the operator creates if they do not exist. It does not change a class of another controller.

@@ -362,9 +362,8 @@ pub async fn set_owner_references(client: &Client, config: &Config) -> Result<()
     let [last_role, last_binding] = cluster_role(config, "cleanup");
     let mut objects = vec![webhook.clone(), last_binding.clone()];
     let mut of_last = vec![last_role];
-    if config.gateway_api.enabled {
-        of_last.extend(cluster_role(config, "cleanup-gateways"));
-    }
+    let of_gateways = cluster_role(config, "cleanup-gateways");
+    of_last.extend(of_gateways.clone());
     objects.extend(cluster_role(config, "operator"));
     let of_servers = if config.servers.external { &mut of_last } else { &mut objects };
     of_servers.extend(cluster_role(config, "server"));
@@ -377,7 +376,13 @@ pub async fn set_owner_references(client: &Client, config: &Config) -> Result<()
             Ok(binding) if object.name == last_binding.name => {
                 let Some(binding) = binding.owner_ref(&last_binding.kind) else { continue };
                 for role in &of_last {
-                    result = result.and(role.set_owner(client, &binding).await.map(drop));
+                    let is_optional =
+                        !config.gateway_api.enabled && role.name == of_gateways[0].name;
+                    match role.set_owner(client, &binding).await {
+                        Err(kube::Error::Api(status))
+                            if is_optional && matches!(status.code, 403 | 404) => {}
+                        other => result = result.and(other.map(drop)),
+                    }
                 }
             }
             Ok(_) => {}

@@ -183,3 +183,16 @@ fn chart_gateway_with_several_replicas_has_a_budget() {
         assert_eq!(render.contains("name: lictor-gateway-lictor-edge"), expected, "{entry}");
     }
 }
+
+#[test]
+#[ignore = "needs helm"]
+fn turning_the_feature_off_keeps_the_permissions_for_statuses() {
+    let served = "gateway.networking.k8s.io/v1";
+    for (value, api, expected) in
+        [("false", served, true), ("null", served, false), ("false", "v1", false)]
+    {
+        let flags = [format!("--set=gatewayAPI.enabled={value}"), format!("--api-versions={api}")];
+        let render = crate::run(&helm(), "template", "default", &[&flags[0], &flags[1]]).unwrap();
+        assert_eq!(render.contains("gateways/status"), expected, "{value} {api}");
+    }
+}

@@ -75,7 +75,10 @@ fn templates_use_no_nondeterministic_functions() {
             for word in action.split(|c: char| !c.is_alphanumeric()) {
                 // The scale-down check can reject an upgrade, but renders nothing.
                 // The install notes are not part of the manifests.
-                let is_exempt = (word == "lookup" && path.ends_with("/_scale-down.tpl"))
+                // The cleanup role is needed once, so a later render may omit it.
+                let is_exempt = (matches!(word, "lookup" | "Capabilities")
+                    && path.ends_with("/_gateway-cleanup.tpl"))
+                    || (word == "lookup" && path.ends_with("/_scale-down.tpl"))
                     || (word == "Capabilities" && path.ends_with("/NOTES.txt"));
                 let is_allowed = is_exempt || !forbidden.contains(&word);
                 assert!(is_allowed, "{path} uses {word} in {{{{{action}}}}}");

@@ -64,4 +64,15 @@ wait_for_reason Programmed Accepted
 [ "$(identity)" = "$before" ]
 helm uninstall lictor -n lictor > /dev/null
 wait_for_reason ControllerDisabled ControllerDisabled
+
+# One upgrade changes the version and turns the feature off. The old servers cannot open the upgraded volumes.
+for value in false null; do
+  kubectl delete namespace lictor
+  kubectl wait --for=delete clusterrole/lictor:lictor-cleanup-gateways clusterrole/lictor:lictor-cleanup --timeout=90s
+  upgrade "$old/charts/lictor" --set gatewayAPI.enabled=true,gatewayAPI.service.type=ClusterIP
+  kubectl wait gateway/edge --timeout=90s --for=condition=Accepted
+  upgrade charts/lictor --set "global.imageRegistry=localhost/current,gatewayAPI.enabled=$value"
+  wait_for_reason ControllerDisabled ControllerDisabled
+  helm uninstall lictor -n lictor --wait > /dev/null
+done
 echo "The Gateway has kept its objects, its address and a true status."

@@ -114,7 +114,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $cluster }}-
 subjects:
   - {{ $subject }}
 {{- end }}
-{{- if .Values.gatewayAPI.enabled }}
+{{- if include "lictor.correctsGatewayStatuses" . }}
 ---
 # Permissions to record in the Gateway API's statuses that their controller has stopped. Helm also keeps these objects
 # when gatewayAPI.enabled is turned off later.

@@ -2,7 +2,7 @@
 {{- $name := printf "%s-operator" $fullname }}
 {{- $cluster := printf "%s:%s" .Release.Namespace $name }}
 {{- $roles := list }}
-{{- range compact (list "operator" "server" "cleanup" (and .Values.gatewayAPI.enabled "cleanup-gateways")) }}
+{{- range compact (list "operator" "server" "cleanup" (and (include "lictor.correctsGatewayStatuses" .) "cleanup-gateways")) }}
 {{- $roles = append $roles (printf "%s:%s-%s" $.Release.Namespace $fullname .) }}
 {{- end }}
 {{- $subject := printf "{kind: ServiceAccount, name: %s, namespace: %s}" $name .Release.Namespace }}

@@ -42,6 +42,7 @@ use crate::{
     context::Context,
     controllers::{DEBOUNCE_INTERVAL, LastError, RESYNC_INTERVAL, backoff, count_failure},
     gateway_api::{ObjectMap, WorkloadProblem, WorkloadSpec, WorkloadState},
+    rebuild::KeptNames,
     servers::Servers,
     watch::cache::Key,
 };
@@ -144,6 +145,7 @@ struct Controller {
     client: Client,
     config: Arc<Config>,
     stores: Stores,
+    kept_names: watch::Sender<KeptNames>,
     naming_delay: Duration,
     /// When each Gateway without objects may choose its name.
     unnamed: ObjectMap<Instant>,
@@ -157,6 +159,7 @@ impl Controller {
             client: context.single_attempt_client.clone(),
             config: Arc::clone(&context.config),
             stores,
+            kept_names: context.kept_names.clone(),
             naming_delay: NAMING_DELAY,
             unnamed: ObjectMap::new(),
             progress: ObjectMap::new(),
@@ -187,8 +190,15 @@ impl Controller {
             let objects = self.stores.objects(gateway, name);
             let is_waiting = existing.is_none()
                 && now < *self.unnamed.entry(gateway.clone()).or_insert(now + self.naming_delay);
-            let problem = match naming::candidates(gateway, existing, wanted, owners, &self.config)
-            {
+            let candidates = naming::candidates(
+                gateway,
+                existing,
+                wanted,
+                owners,
+                &self.kept_names.borrow(),
+                &self.config,
+            );
+            let problem = match candidates {
                 Ok(_) if is_waiting || spec.ports.is_empty() => None,
                 Ok(workloads) => {
                     let budgets = budgets.get(&gateway.0).map_or(&[][..], Vec::as_slice);

@@ -1,13 +1,15 @@
 //! Lists the names that a Gateway's workload may have. Performs no I/O.
 //!
 //! INVARIANT: the name is also the gateway's identity, so existing objects keep it. An application
-//! gets its identity from a Service or ServiceAccount, so a name without these is free.
+//! gets its identity from a Service or ServiceAccount, so a name without these is free,
+//! unless a running pod has kept it.
 
 use super::desired::Workload;
 use crate::{
     claims::{self, Naming, Owners},
     config::Config,
     gateway_api::{ObjectMap, WorkloadProblem, WorkloadSpec},
+    rebuild::KeptNames,
     watch::cache::Key,
 };
 
@@ -17,17 +19,28 @@ pub(super) fn candidates(
     existing: Option<&String>,
     wanted: &ObjectMap<WorkloadSpec>,
     owners: Option<&Owners>,
+    kept: &KeptNames,
     config: &Config,
 ) -> Result<Vec<Workload>, WorkloadProblem> {
     let (spec, namespace) = (&wanted[gateway], &gateway.0);
     let conflict = |name: &String| name_conflict(namespace, name, owners?, config);
-    let first = existing.or((!spec.is_name_reserved).then_some(&spec.name));
+    let is_kept = |name: &str| {
+        let prefix = format!("{namespace}/");
+        let names = Naming::WithNamespace.candidate_names(name, namespace);
+        let mut pods = kept.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
+        pods.any(|(_, pod)| names.contains(&pod.service))
+    };
+    let first =
+        existing.or_else(|| (!spec.is_name_reserved && !is_kept(&spec.name)).then_some(&spec.name));
     first.and_then(conflict).map_or(Ok(()), Err)?;
     let is_free = |name: &&String| {
         let mut neighbors = wanted
             .range((namespace.clone(), String::new())..)
             .take_while(|(key, _)| key.0 == *namespace);
-        existing.is_none() && conflict(name).is_none() && neighbors.all(|(_, it)| it.name != **name)
+        existing.is_none()
+            && !is_kept(name)
+            && conflict(name).is_none()
+            && neighbors.all(|(_, it)| it.name != **name)
     };
     let build = |name: &String| {
         let workload =
@@ -37,7 +50,15 @@ pub(super) fn candidates(
             _ => Ok(workload),
         }
     };
-    first.into_iter().chain(spec.fallback_names.iter().filter(is_free)).map(build).collect()
+    let names = Vec::from_iter(first.into_iter().chain(spec.fallback_names.iter().filter(is_free)));
+    if names.is_empty() {
+        return Err(WorkloadProblem::NoResources(format!(
+            "the name {:?} is in use: recreate the Gateway with a free name in the annotation \
+             lictor.dev/gateway-workload-name",
+            spec.name
+        )));
+    }
+    names.into_iter().map(build).collect()
 }
 
 /// Returns a problem if the pods of the ServiceAccount `account` would get no service name.

@@ -251,6 +251,21 @@ async fn only_a_new_gateway_takes_a_fallback_name() {
 }
 
 #[tokio::test]
+async fn new_gateway_avoids_the_kept_name_of_a_running_pod() {
+    for (pod, service, expected) in [
+        ("shop/p", "edge", "edge-gateway"),
+        ("shop/p", "edge.shop", "edge-gateway"),
+        ("shop2/p", "edge", "edge"),
+    ] {
+        let mut harness = Harness::start(Cluster::default()).await;
+        let kept = lictor_api::types::claim::EndedPod { service: service.into(), uid: "u".into() };
+        harness.controller.kept_names.send_replace([(pod.to_owned(), kept)].into());
+        let spec = WorkloadSpec { fallback_names: vec!["edge-gateway".into()], ..spec("edge") };
+        assert_eq!(harness.pass(&[spec]).await.0[0], format!("PATCH serviceaccounts/{expected}"));
+    }
+}
+
+#[tokio::test]
 async fn several_replicas_have_exactly_one_budget() {
     let own = Workload::build(&gateway("edge"), spec("edge"), &Config::for_tests()).budget;
     for (replicas, has_own, selected, expected) in [

@@ -150,6 +150,10 @@ impl Writer<'_> {
         self.apply(name, Some(workload.account.clone()), &mut objects.account).await?;
         // A rejected Service, for example over a quota, must not block an upgrade of the pods.
         let service = self.apply(name, workload.service(&objects), &mut objects.service).await;
+        // Only the Service keeps an application from taking the identity of new pods.
+        if objects.service.is_none() && objects.deployment.is_none() {
+            return service;
+        }
         let deployment = workload.deployment(&objects);
         service.and(self.apply(name, deployment, &mut objects.deployment).await)
     }
