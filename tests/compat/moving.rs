@@ -164,7 +164,10 @@ fn migrates_consul_data_and_rejects_consul_files() {
             "timeout 10 consul agent -config-file=consul.json -grpc-port=-1 -grpc-tls-port=-1",
             "has the state of HashiCorp's Consul",
         ),
-        ("consul connect envoy -sidecar-for=web", "'lictor connect proxy -sidecar-for web'"),
+        (
+            "consul connect envoy -sidecar-for=web -envoy-binary=./missing",
+            "'lictor connect proxy -sidecar-for web'",
+        ),
     ] {
         let (done, printed) = new.run(command);
         assert!(!done && printed.contains(refusal), "{command}: {printed}");

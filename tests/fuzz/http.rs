@@ -92,3 +92,17 @@ pub(crate) fn check_filter_expression(input: &[u8]) {
         Err(error) => assert!(error.to_string().contains("nested"), "{error}"),
     }
 }
+
+/// The result is the end of a whole message, wherever the network has split the stream.
+pub(crate) fn check_grpc_framing(input: &[u8]) {
+    use lictor_http::skip_grpc_messages;
+    let end = skip_grpc_messages(input, 0);
+    assert_eq!(
+        (0..=input.len()).fold(0, |start, length| skip_grpc_messages(&input[..length], start)),
+        end
+    );
+    let length = u32::try_from(input.len()).expect("the input is small").to_be_bytes();
+    let continued = [&input[..end], &[0], &length, input].concat();
+    assert_eq!(skip_grpc_messages(&continued, 0), continued.len());
+    assert_eq!(skip_grpc_messages(&continued[..continued.len() - 1], 0), end);
+}

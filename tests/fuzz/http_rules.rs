@@ -59,10 +59,14 @@ pub(crate) fn check_header_template(input: &[u8]) {
             remote: address,
             local: address,
             version: Version::HTTP_11,
-            request_headers: None,
+            start_time: std::time::Duration::ZERO,
         };
         let mut headers = http::HeaderMap::new();
-        HeaderEditor::compile(Some(&changes)).ok()?.apply(&mut headers, &variables);
+        HeaderEditor::compile(Some(&changes)).ok()?.edit_response(
+            &mut headers,
+            &http::Request::new(()).into_parts().0,
+            &variables,
+        );
         Some(headers.get("x").map(|value| value.as_bytes().to_vec()).unwrap_or_default())
     };
     let text = String::from_utf8_lossy(input);

@@ -65,13 +65,14 @@ targets! {
     xds: xds::check_tracing_and_requests, ["\"verbose\":", "\"requestHeader\":", "[", "]", "{", "}", "1e999", "\u{1a}\u{5}roots", "\"\u{5}roots"];
     key_set: key_set::check_key_set_parser, ["\"kty\":\"oct\",", "\"alg\":\"HS256\",", "\"use\":\"enc\",", "\"crv\":\"P-521\",", "\"kid\":7,", "AAAA", "=", "+", "null", "{},"];
     query: http::check_query_string_parser, ["%", "%2B", "+", "&", "=", "near=_agent", "token=x", "?", "%ff", "ä"];
+    grpc_framing: http::check_grpc_framing, ["\0\0\0\0\0", "\0\0\0\0\u{1}a", [0u8, 255, 255, 255, 255]];
     request_framing: http_engine::check_framing_scanner, ["\r\n", "\n", "Content-Length: ", "Transfer-Encoding: chunked\r\n", "0\r\n\r\n", "ffffffffffffffff", ";"];
     request_target: http_engine::check_target_masking, ["/", "?", "#", "\"", "<", "`", "|", "%", "é"];
     http2_frames: http_engine::check_frame_filter, ["\0\0\0\0\0\0\0\0\x01", "A\x03a%b", "\x04\x03/?<", "\x7f", " ", "\0\x05:path"];
     request_path: http_rules::check_path_normalization, ["/", "..", ".", "\\", "%", "%2e", "%2F", "%5c", "%25", "%32", ";", "?"];
     denied_path: http_rules::check_denied_path, ["/", "..", ".", "\\", "%", "%2e", "%2F", "%3a", "%7E", "%32", ";", "?", "é"];
     request_fields: http_rules::check_request_fields, ["a=", "&", "; ", "\"", "ä"];
-    header_template: http_rules::check_header_template, ["%", "%%", "REQ(", ")", "DOWNSTREAM_", "DIRECT_", "LOCAL_PORT", "\r\n"];
+    header_template: http_rules::check_header_template, ["%", "%%", "REQ(", "START_TIME(", "%E3S", "f", ")", "DOWNSTREAM_", "DIRECT_", "LOCAL_PORT", "\r\n"];
     path_expression: http_rules::check_path_expression, ["(", ")", "|", "?", "*", "{0}", "(?i)", "(?x)", "[", "]", "-", "\\w", "\\Q", "\\E", "^"];
     gateway_rules: gateway_rules::check_gateway_rules, ["\n", "*", "*.", ".*", ".", "..", ":", ":80", "/", "%2e", "%2F", ";", "?", "[::1]", ", ", "A"];
     proxy_protocol: proxy_protocol::check_header_round_trip, ["PROXY ", "TCP4 ", "TCP6 ", "UNKNOWN", " ", "\r\n", "::ffff:", "65536", "\r\n\r\n\0\r\nQUIT\n", "!\u{11}\0\u{c}", "!!\0$"];

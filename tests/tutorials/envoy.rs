@@ -2,7 +2,11 @@
 
 mod access;
 mod continuity;
+mod differential;
+mod grpc;
+mod keys;
 mod rejections;
+mod revocation;
 mod traffic;
 mod vm;
 

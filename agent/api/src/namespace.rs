@@ -22,7 +22,7 @@ pub const QUALIFIED_NAMES_LABEL: &str = "qualified-names";
 pub const QUALIFIED_NAMESPACES_PATH: &str = "/v1/internal/qualified-namespaces/";
 
 /// Kubernetes' limit for the name of a namespace.
-const MAX_NAMESPACE_BYTES: usize = 63;
+pub const MAX_NAMESPACE_BYTES: usize = 63;
 
 /// The set of services that a source or destination of an intention matches. Narrower sets sort
 /// first.

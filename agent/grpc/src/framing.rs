@@ -3,7 +3,10 @@
 //! The generated servers cannot send such messages. They would also keep a buffer as large as the
 //! first snapshot until a stream ends.
 
-use std::convert::Infallible;
+use std::{
+    convert::Infallible,
+    task::{Context, Poll},
+};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use futures_util::{StreamExt as _, future::BoxFuture, stream};
@@ -14,7 +17,9 @@ use tonic::{
     Status, Streaming,
     body::Body,
     codec::{BufferSettings, DecodeBuf, Decoder},
+    codegen::Service,
     metadata::GRPC_CONTENT_TYPE,
+    server::NamedService,
 };
 
 use super::ResponseStream;
@@ -25,6 +30,34 @@ pub(super) const PREFIX_BYTES: usize = 5;
 pub(super) type HttpFuture = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
 type Updates = ResponseStream<Vec<u8>>;
 type FrameResult = Result<Frame<Bytes>, Status>;
+
+/// A gRPC service without generated code.
+pub(super) trait Handler: Clone {
+    const NAME: &'static str;
+
+    fn handle(self, request: http::Request<Body>) -> HttpFuture;
+}
+
+#[derive(Clone)]
+pub(super) struct HandlerService<H>(pub(super) H);
+
+impl<H: Handler> NamedService for HandlerService<H> {
+    const NAME: &'static str = H::NAME;
+}
+
+impl<H: Handler> Service<http::Request<Body>> for HandlerService<H> {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = HttpFuture;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> HttpFuture {
+        self.0.clone().handle(request)
+    }
+}
 
 struct Undecoded;
 

@@ -68,12 +68,12 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
     let forward = ForwardServer::new(forward::Forward::new(api.clone()))
         .max_decoding_message_size(MAX_REQUEST_BYTES)
         .max_encoding_message_size(MAX_REQUEST_BYTES);
-    let mesh = mesh_service::MeshService::new(mesh::Mesh::new(agent.clone(), shutdown.clone()));
+    let mesh = framing::HandlerService(Arc::new(mesh::Mesh::new(agent.clone(), shutdown.clone())));
     let auto_encrypt = AutoEncryptServer::new(auto_encrypt::AutoEncrypt::new(agent.clone()))
         .max_decoding_message_size(MAX_CONFIGURATION_BYTES);
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()))
         .max_decoding_message_size(MAX_REPORT_BYTES);
-    let xds = xds::XdsService::for_server(agent.clone(), shutdown.clone());
+    let xds = framing::HandlerService(xds::XdsService::for_server(agent.clone(), shutdown.clone()));
     let replication = replication::Replication::new(agent.clone(), server.clone());
     let replication = ReplicationServer::new(replication)
         .max_decoding_message_size(MAX_CONFIGURATION_BYTES)
@@ -101,7 +101,7 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
     if agent.server().is_none() {
         let relay = relay::Relay::new(agent, shutdown);
         let traffic = TrafficServer::new(relay.clone()).max_decoding_message_size(MAX_REPORT_BYTES);
-        let xds = xds::XdsService::Relay(relay.clone());
+        let xds = framing::HandlerService(xds::XdsService::Relay(relay.clone()));
         let recovery =
             RecoveryServer::new(relay.clone()).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
         let mesh = RelayServer::new(relay).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
@@ -109,8 +109,8 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
     }
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()));
     let traffic = traffic.max_decoding_message_size(MAX_REPORT_BYTES);
-    let xds = xds::XdsService::for_server(agent.clone(), shutdown.clone());
-    let mesh = mesh_service::MeshService::new(mesh::Mesh::new(agent, shutdown));
+    let xds = framing::HandlerService(xds::XdsService::for_server(agent.clone(), shutdown.clone()));
+    let mesh = framing::HandlerService(Arc::new(mesh::Mesh::new(agent, shutdown)));
     Routes::new(mesh).add_service(traffic).add_service(xds)
 }
 

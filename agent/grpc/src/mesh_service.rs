@@ -1,10 +1,6 @@
 //! Routes the calls of `lictor.mesh.v1.Mesh` on a server, whose `Watch` responses are already encoded.
 
-use std::{
-    convert::Infallible,
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::{convert::Infallible, sync::Arc};
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use lictor_api::{
@@ -16,40 +12,20 @@ use tonic::{
     Request, Status, Streaming,
     body::Body,
     codec::Codec as _,
-    codegen::Service,
-    server::{Grpc, NamedService, UnaryService},
+    server::{Grpc, UnaryService},
 };
 
 use super::{
     MAX_CONFIGURATION_BYTES, ResponseFuture,
-    framing::{HttpFuture, stream_response},
+    framing::{Handler, HttpFuture, stream_response},
     mesh::Mesh,
 };
 
-#[derive(Clone)]
-pub(super) struct MeshService(Arc<Mesh>);
-
-impl MeshService {
-    pub(super) fn new(mesh: Mesh) -> Self {
-        Self(Arc::new(mesh))
-    }
-}
-
-impl NamedService for MeshService {
+impl Handler for Arc<Mesh> {
     const NAME: &'static str = SERVICE_NAME;
-}
 
-impl Service<http::Request<Body>> for MeshService {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = HttpFuture;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let mesh = self.0.clone();
+    fn handle(self, request: http::Request<Body>) -> HttpFuture {
+        let mesh = self;
         match request.uri().path() {
             "/lictor.mesh.v1.Mesh/Watch" => Box::pin(serve_watch(mesh, request)),
             "/lictor.mesh.v1.Mesh/Sign" => Unary { mesh, handle: Mesh::handle_sign }.serve(request),

@@ -8,12 +8,7 @@ mod replay;
 mod status;
 mod stream;
 
-use std::{
-    convert::Infallible,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use lictor_api::{
@@ -25,12 +20,12 @@ use lictor_node::Agent;
 use lictor_xds::{Greeting, Node};
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Status, Streaming, body::Body, codegen::Service, server::NamedService};
+use tonic::{Request, Status, Streaming, body::Body};
 
 use self::{status::StatusReporter, stream::EnvoyStream};
 use crate::{
     admission::Admission,
-    framing::{HttpFuture, request_messages, stream_response},
+    framing::{Handler, HttpFuture, request_messages, stream_response},
     gateway,
     identity::Requester,
     relay::Relay,
@@ -82,22 +77,11 @@ impl XdsService {
     }
 }
 
-impl NamedService for XdsService {
+impl Handler for XdsService {
     const NAME: &'static str = XDS_SERVICE;
-}
 
-impl Service<http::Request<Body>> for XdsService {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = HttpFuture;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let service = self.clone();
-        Box::pin(async move { Ok(service.serve(request).await.unwrap_or_else(Status::into_http)) })
+    fn handle(self, request: http::Request<Body>) -> HttpFuture {
+        Box::pin(async move { Ok(self.serve(request).await.unwrap_or_else(Status::into_http)) })
     }
 }
 
@@ -143,12 +127,13 @@ impl Opening {
     }
 }
 
-/// Describes Envoy to the compiler. It lacks target ports and sources such as `*.NAMESPACE`.
+/// Describes Envoy to the compiler. It lacks target ports.
 fn capabilities() -> WatchRequest {
     WatchRequest {
         protocol_version: 2,
         supports_http: true,
         supports_authorization_body: true,
+        supports_namespace_wildcards: true,
         supports_sni: true,
         ..WatchRequest::default()
     }

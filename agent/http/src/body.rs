@@ -154,7 +154,7 @@ impl BodyBudget {
 
 /// Returns the end of the complete gRPC messages that begin at `start`. A message has a flag byte,
 /// a length of four bytes, and its content.
-fn skip_grpc_messages(bytes: &[u8], mut start: usize) -> usize {
+pub fn skip_grpc_messages(bytes: &[u8], mut start: usize) -> usize {
     while let Some(([_, length @ ..], content)) = bytes[start..].split_first_chunk::<5>()
         && let length = u32::from_be_bytes(*length) as usize
         && length <= content.len()

@@ -27,6 +27,7 @@ pub mod routes;
 pub mod server;
 pub mod translate;
 
+pub use body::skip_grpc_messages;
 pub use dispatch::Api;
 pub use error::HttpError;
 pub use request::{Context, RequestExt};

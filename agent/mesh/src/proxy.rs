@@ -62,7 +62,7 @@ pub use self::{
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
     policy::{Policy, Revocations, Rule},
     request_handling::RequestHandling,
-    shared_list::{Role, SharedList},
+    shared_list::{Encoding, Role, SharedList},
     transparent::{Redirection, TransparentListener},
 };
 pub(crate) use self::{config::UpstreamHashes, external_authorization::ext_authz_extensions};

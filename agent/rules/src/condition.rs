@@ -29,6 +29,13 @@ struct FieldCondition {
     invert: bool,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Matched {
+    Never,
+    Sometimes,
+    Always,
+}
+
 impl Condition {
     pub(crate) fn compile(
         rule: &v1::HttpMatch,
@@ -56,9 +63,24 @@ impl Condition {
     }
 
     pub(crate) fn matches(&self, reading: &Reading<'_>) -> bool {
+        self.matches_request_line(reading) && self.fields.iter().all(|field| field.matches(reading))
+    }
+
+    /// Reads each repeated header as its joined text, and as any one of its values.
+    pub(crate) fn match_repeated_headers(&self, reading: &Reading<'_>) -> Matched {
+        if !self.matches_request_line(reading) {
+            return Matched::Never;
+        }
+        self.fields.iter().map(|it| it.match_each_value(reading)).min().unwrap_or(Matched::Always)
+    }
+
+    fn matches_request_line(&self, reading: &Reading<'_>) -> bool {
         (self.methods.is_empty() || self.methods.iter().any(|it| it.as_str() == &*reading.method))
             && self.path.as_ref().is_none_or(|matcher| matcher.matches(reading))
-            && self.fields.iter().all(|field| field.matches(reading))
+    }
+
+    pub(crate) fn compared_fields(&self) -> impl Iterator<Item = &Field> {
+        self.fields.iter().filter(|it| it.value.is_some()).map(|it| &it.field)
     }
 
     pub(crate) fn depends_on_path(&self) -> bool {
@@ -87,6 +109,17 @@ impl Condition {
 }
 
 impl FieldCondition {
+    fn match_each_value(&self, reading: &Reading<'_>) -> Matched {
+        let joined = self.matches(reading);
+        if let (Some(matcher), Some(values)) =
+            (&self.value, self.field.repeated_values(reading.request))
+            && values.iter().any(|it| (matcher.matches(it.as_bytes()) != self.invert) != joined)
+        {
+            return Matched::Sometimes;
+        }
+        if joined { Matched::Always } else { Matched::Never }
+    }
+
     fn matches(&self, reading: &Reading<'_>) -> bool {
         let request = reading.request;
         let value = match self.field {

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use http::{
-    HeaderMap, HeaderName, Version,
-    header::{COOKIE, HOST},
+    HeaderMap, HeaderName, HeaderValue, Version,
+    header::{COOKIE, GetAll, HOST},
     request::Parts,
 };
 
@@ -46,15 +46,28 @@ impl Field {
         };
         Some(Cow::Borrowed(text.as_bytes()))
     }
+
+    /// Returns the values of a repeated header, because an application may read only one of them.
+    pub(crate) fn repeated_values<'a>(
+        &self,
+        request: &'a Parts,
+    ) -> Option<GetAll<'a, HeaderValue>> {
+        let Self::Header(name) = self else { return None };
+        let values = request.headers.get_all(name);
+        (values.iter().nth(1).is_some() && !is_split_cookie(request, name)).then_some(values)
+    }
+}
+
+/// HTTP/2 clients split one `cookie` header into several (RFC 9113, section 8.2.3).
+fn is_split_cookie(request: &Parts, name: &HeaderName) -> bool {
+    *name == COOKIE && request.version == Version::HTTP_2
 }
 
 fn read_joined_header<'a>(request: &'a Parts, name: &HeaderName) -> Option<Cow<'a, [u8]>> {
     let mut values = request.headers.get_all(name).into_iter();
     let mut joined = Cow::Borrowed(values.next()?.as_bytes());
     for value in values {
-        // HTTP/2 clients split one `cookie` header into several (RFC 9113, section 8.2.3).
-        let is_split_cookie = *name == COOKIE && request.version == Version::HTTP_2;
-        let separator = if is_split_cookie { "; " } else { "," };
+        let separator = if is_split_cookie(request, name) { "; " } else { "," };
         joined.to_mut().extend_from_slice(separator.as_bytes());
         joined.to_mut().extend_from_slice(value.as_bytes());
     }

@@ -1,6 +1,6 @@
 //! Removes, replaces and adds the headers of a request or response.
 
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, HeaderValue, request::Parts};
 use lictor_api::mesh::v1;
 
 use crate::{
@@ -64,7 +64,7 @@ impl HeaderEditor {
         Ok(Self { removed: removed.collect::<Result<_, _>>()?, new_headers })
     }
 
-    /// Returns whether [`Self::apply`] changes nothing.
+    /// Returns whether the editor changes nothing.
     pub fn is_empty(&self) -> bool {
         self.removed.is_empty() && self.new_headers.is_empty()
     }
@@ -73,16 +73,35 @@ impl HeaderEditor {
     ///
     /// A header with an empty value is not added. If it replaces a header, the old values are still
     /// removed, so that a client cannot supply a header that a route sets.
-    pub fn apply(&self, headers: &mut HeaderMap, variables: &Variables<'_>) {
+    pub fn edit_request(&self, request: &mut Parts, variables: &Variables) {
+        self.remove(&mut request.headers);
+        let rendered = self.render(request, variables);
+        self.add(&mut request.headers, rendered);
+    }
+
+    /// Like [`Self::edit_request`], for the response to `request`.
+    pub fn edit_response(&self, headers: &mut HeaderMap, request: &Parts, variables: &Variables) {
+        self.remove(headers);
+        self.add(headers, self.render(request, variables));
+    }
+
+    fn remove(&self, headers: &mut HeaderMap) {
         for name in &self.removed {
             headers.remove(name);
         }
-        // Variables are evaluated first, so that one new header does not depend on another.
+    }
+
+    /// All variables are evaluated first, so that one new header does not depend on another.
+    fn render(&self, request: &Parts, variables: &Variables) -> Vec<Option<HeaderValue>> {
         let rendered = self.new_headers.iter().filter_map(|header| match &header.value {
             HeaderTemplate::Constant(_) => None,
-            HeaderTemplate::Variable(parts) => Some(render_template(parts, variables, headers)),
+            HeaderTemplate::Variable(parts) => Some(render_template(parts, variables, request)),
         });
-        let mut rendered = Vec::from_iter(rendered).into_iter();
+        rendered.collect()
+    }
+
+    fn add(&self, headers: &mut HeaderMap, rendered: Vec<Option<HeaderValue>>) {
+        let mut rendered = rendered.into_iter();
         for header in &self.new_headers {
             let value = match &header.value {
                 HeaderTemplate::Constant(value) => Some(value.clone()),

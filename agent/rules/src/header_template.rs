@@ -1,21 +1,24 @@
 //! Header values with variables, in Envoy's syntax: `%NAME%`, and `%%` for a percent sign.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
-use http::{HeaderMap, HeaderName, HeaderValue, Version, header::HOST};
+use http::{HeaderName, HeaderValue, Version, request::Parts};
+use jiff::Timestamp;
 
-use crate::{error::InvalidRule, fields::parse_header_name};
+use crate::{error::InvalidRule, fields::Field};
 
 const MAX_TEMPLATE_BYTES: usize = 16 << 10;
 /// Longer values are truncated. Only a template that copies large request headers gets that long.
 const MAX_RENDERED_BYTES: usize = 64 << 10;
 const SUPPORTED_VARIABLES: &str = "%DOWNSTREAM_REMOTE_ADDRESS%, \
     %DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%, %DOWNSTREAM_REMOTE_PORT%, the same three with \
-    DIRECT_REMOTE, LOCAL or DIRECT_LOCAL in place of REMOTE, %PROTOCOL% and %REQ(header)%";
+    DIRECT_REMOTE, LOCAL or DIRECT_LOCAL in place of REMOTE, %PROTOCOL%, %REQ(header)%, \
+    %START_TIME% and %START_TIME(format)%";
+const DEFAULT_TIME_FORMAT: &str = "%Y-%m-%dT%H:%M:%E3SZ";
 
 /// The values of the variables in header changes.
 #[derive(Debug, Clone, Copy)]
-pub struct Variables<'a> {
+pub struct Variables {
     /// The client's address.
     pub remote: SocketAddr,
     /// The address of the TCP peer, if it is a proxy in front of the client.
@@ -24,8 +27,8 @@ pub struct Variables<'a> {
     pub local: SocketAddr,
     /// The HTTP version of the client's request.
     pub version: Version,
-    /// The headers that `%REQ(name)%` reads. `None` if the edited headers are the request's own.
-    pub request_headers: Option<&'a HeaderMap>,
+    /// The Unix time at which the request arrived.
+    pub start_time: Duration,
 }
 
 /// A configured header value.
@@ -42,7 +45,10 @@ pub(crate) enum Part {
     DirectRemoteAddress(AddressFormat),
     LocalAddress(AddressFormat),
     Protocol,
-    RequestHeader(HeaderName),
+    /// The first of these that the request has.
+    RequestField(Vec<Field>),
+    /// A format for `strftime`.
+    StartTime(String),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -68,7 +74,7 @@ impl HeaderTemplate {
         to_header_value(value)?;
         let (mut parts, mut text, mut rest) = (Vec::new(), String::new(), value);
         while let Some((before, after)) = rest.split_once('%') {
-            let Some((variable, after)) = after.split_once('%') else {
+            let Some((variable, after)) = split_variable(after) else {
                 return Err(invalid("has a single %: write %% for a percent sign"));
             };
             text.push_str(before);
@@ -94,14 +100,44 @@ impl HeaderTemplate {
     }
 }
 
+/// Splits at the percent sign that ends a variable. A time format has percent signs of its own.
+fn split_variable(text: &str) -> Option<(&str, &str)> {
+    let end = if text.starts_with("START_TIME(") { text.find(")%")? + 1 } else { text.find('%')? };
+    Some((&text[..end], &text[end + 1..]))
+}
+
+/// Accepts only the specifiers whose meaning in Envoy is known.
+fn parse_time_format(format: &str) -> Option<String> {
+    let mut pieces = format.split('%');
+    let mut converted = pieces.next().filter(|_| !format.contains(')'))?.to_owned();
+    for piece in pieces {
+        converted.push('%');
+        match piece.as_bytes() {
+            [b'f', ..] => converted.extend(["9", piece]),
+            [b'E', b'1'..=b'9', b'S', ..] => {
+                converted.extend(["S.%", &piece[1..2], "f", &piece[3..]])
+            }
+            [b'1'..=b'9', b'f', ..] => converted.push_str(piece),
+            [letter, ..] if b"YmdHMSFTszab".contains(letter) => converted.push_str(piece),
+            _ => return None,
+        }
+    }
+    Some(converted)
+}
+
 fn parse_variable(name: &str) -> Option<Part> {
     if name == "PROTOCOL" {
         return Some(Part::Protocol);
     }
-    if let Some(header) = name.strip_prefix("REQ(").and_then(|rest| rest.strip_suffix(')')) {
-        let is_authority = header.eq_ignore_ascii_case(":authority");
-        let header = if is_authority { HOST } else { parse_header_name(header).ok()? };
-        return Some(Part::RequestHeader(header));
+    let argument =
+        |function: &str| name.strip_prefix(function)?.strip_prefix('(')?.strip_suffix(')');
+    if let Some(names) = argument("REQ") {
+        let fields = names.splitn(2, '?').map(|it| Field::from_header_name(it).ok());
+        return fields.collect::<Option<_>>().map(Part::RequestField);
+    }
+    if let Some(format) = argument("START_TIME").or((name == "START_TIME").then_some("")) {
+        return parse_time_format(if format.is_empty() { DEFAULT_TIME_FORMAT } else { format })
+            .map(Part::StartTime);
     }
     let name = name.strip_prefix("DOWNSTREAM_")?;
     let (side, format) = name.strip_prefix("DIRECT_").unwrap_or(name).split_once('_')?;
@@ -119,11 +155,11 @@ fn parse_variable(name: &str) -> Option<Part> {
     }
 }
 
-/// Returns the value of a template with variables. `edited` are the headers that are being changed.
+/// Returns the value of a template with variables.
 pub(crate) fn render_template(
     parts: &[Part],
-    variables: &Variables<'_>,
-    edited: &HeaderMap,
+    variables: &Variables,
+    request: &Parts,
 ) -> Option<HeaderValue> {
     let mut output = Vec::with_capacity(64);
     for part in parts {
@@ -136,9 +172,16 @@ pub(crate) fn render_template(
             }
             Part::LocalAddress(format) => output.extend(format.render(variables.local).bytes()),
             Part::Protocol => output.extend(protocol_name(variables.version).bytes()),
-            Part::RequestHeader(name) => {
-                let value = variables.request_headers.unwrap_or(edited).get(name);
-                output.extend_from_slice(value.map(HeaderValue::as_bytes).unwrap_or_default());
+            Part::RequestField(fields) => {
+                let read = |field: &Field| match field {
+                    Field::Header(name) => Some(request.headers.get(name)?.as_bytes().into()),
+                    _ => field.read(request),
+                };
+                output.extend_from_slice(&fields.iter().find_map(read).unwrap_or_default());
+            }
+            Part::StartTime(format) => {
+                let time = Timestamp::UNIX_EPOCH.checked_add(variables.start_time).ok()?;
+                output.extend(jiff::fmt::strtime::format(format, time).ok()?.bytes());
             }
         }
         if output.len() >= MAX_RENDERED_BYTES {

@@ -1,11 +1,14 @@
 //! Decides whether an intention allows an HTTP request.
 
+use std::collections::HashSet;
+
 use http::request::Parts;
 use lictor_api::mesh::v1;
 
 use crate::{
-    condition::Condition,
+    condition::{Condition, Matched},
     error::InvalidRule,
+    fields::Field,
     match_list::MatchList,
     path::PathForm,
     reading::{Reading, Steps},
@@ -18,6 +21,7 @@ pub struct Permissions {
     /// One action for each of the `conditions`.
     actions: Vec<Action>,
     depends_on_path: bool,
+    compared_fields: HashSet<Field>,
     otherwise_allow: bool,
     jwt: Option<v1::JwtRequirement>,
 }
@@ -61,6 +65,12 @@ impl Permissions {
         let actions = permissions.iter().map(|it| Action { allow: it.allow, jwt: it.jwt.clone() });
         Ok(Self {
             depends_on_path: conditions.conditions().iter().any(Condition::depends_on_path),
+            compared_fields: conditions
+                .conditions()
+                .iter()
+                .flat_map(Condition::compared_fields)
+                .cloned()
+                .collect(),
             conditions,
             actions: actions.collect(),
             otherwise_allow: intention.otherwise_allow,
@@ -89,10 +99,18 @@ impl Permissions {
         if others.iter().any(|it| it.steps.contains(Steps::RESOLVE_DOTS)) {
             return Err(AmbiguousRequest("an escape in the path hides a dot segment"));
         }
-        let is_stricter = |reading: &Reading<'_>| {
-            let other = self.decide_reading(reading);
+        let restricts = |other: Verdict<'_>| {
             !other.allow || (other.jwt[1].is_some() && other.jwt[1] != verdict.jwt[1])
         };
+        let has_repeated_header = request.headers.len() > request.headers.keys_len()
+            && self.compared_fields.iter().any(|it| it.repeated_values(request).is_some());
+        let is_stricter = |reading: &Reading<'_>| match has_repeated_header {
+            true => self.may_decide(reading, restricts),
+            false => restricts(self.decide_reading(reading)),
+        };
+        if has_repeated_header && is_stricter(&literal) {
+            return Err(AmbiguousRequest("a value of a repeated header has stricter permissions"));
+        }
         if others.iter().any(is_stricter) {
             return Err(AmbiguousRequest(
                 "the application could read the path as one with stricter permissions",
@@ -105,8 +123,26 @@ impl Permissions {
         Ok(verdict)
     }
 
+    /// Returns whether some choice of header values can give a verdict that `is_wanted`. Trying all
+    /// combinations would take exponential time, so each condition chooses on its own.
+    fn may_decide(&self, reading: &Reading<'_>, is_wanted: impl Fn(Verdict<'_>) -> bool) -> bool {
+        for (position, condition) in self.conditions.conditions().iter().enumerate() {
+            match (
+                condition.match_repeated_headers(reading),
+                is_wanted(self.verdict(Some(position))),
+            ) {
+                (Matched::Always, result) | (Matched::Sometimes, result @ true) => return result,
+                _ => {}
+            }
+        }
+        is_wanted(self.verdict(None))
+    }
+
     fn decide_reading(&self, reading: &Reading<'_>) -> Verdict<'_> {
-        let permission = self.conditions.first_match_of(reading);
+        self.verdict(self.conditions.first_match_of(reading))
+    }
+
+    fn verdict(&self, permission: Option<usize>) -> Verdict<'_> {
         let action = permission.map(|position| &self.actions[position]);
         let allow = action.map_or(self.otherwise_allow, |it| it.allow);
         let jwt = [self.jwt.as_ref(), action.and_then(|it| it.jwt.as_ref())];

@@ -225,7 +225,9 @@ impl EnvoyCommand {
                 None => envoy.probe_version().await?,
             };
             self.log_step(&format!("Envoy's version is {version}"));
-            launch::check_version(&version)?;
+            if let Some(warning) = launch::check_version(&version)? {
+                output::print_error_line(format!("Warning: {warning}"));
+            }
         }
         envoy.check_admin_address(self.admin_bind)?;
         let document = Box::pin(self.build()).await?;

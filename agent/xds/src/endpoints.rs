@@ -16,7 +16,7 @@ use envoy_types::pb::{
     },
     google::protobuf::{Struct, Value, value::Kind},
 };
-use lictor_mesh::proxy::{Cluster, Endpoint, Role};
+use lictor_mesh::proxy::{Cluster, Encoding, Endpoint, Role};
 use prost::Message as _;
 
 use crate::{
@@ -67,18 +67,16 @@ pub(crate) fn has_host_names(cluster: &Cluster) -> bool {
 }
 
 pub(crate) fn assignment(name: &str, cluster: &Cluster) -> ClusterLoadAssignment {
-    let lists =
-        [(&cluster.endpoints, Role::EnvoyPrimary), (&cluster.backup_endpoints, Role::EnvoyBackup)];
+    let lists = [(&cluster.endpoints, Role::Primary), (&cluster.backup_endpoints, Role::Backup)];
     let endpoints = lists.into_iter().filter_map(|(list, role)| priority(list, role)).collect();
     ClusterLoadAssignment { endpoints, ..empty_assignment(name) }
 }
 
 /// Returns the bytes of [`assignment`].
 pub(crate) fn encode_assignment(name: &str, cluster: &Cluster) -> Vec<u8> {
-    let lists =
-        [(&cluster.endpoints, Role::EnvoyPrimary), (&cluster.backup_endpoints, Role::EnvoyBackup)];
+    let lists = [(&cluster.endpoints, Role::Primary), (&cluster.backup_endpoints, Role::Backup)];
     let [primary, backup] = lists.map(|(list, role)| {
-        list.encode_once(role, |list| {
+        list.encode_once(Encoding::Xds, role, |list| {
             let endpoints = Vec::from_iter(priority(list, role));
             ClusterLoadAssignment { endpoints, ..Default::default() }.encode_to_vec()
         })
@@ -101,7 +99,7 @@ fn empty_assignment(name: &str) -> ClusterLoadAssignment {
 }
 
 fn priority(list: &[Endpoint], role: Role) -> Option<LocalityLbEndpoints> {
-    let is_primary = role == Role::EnvoyPrimary;
+    let is_primary = role == Role::Primary;
     // Backups always name their peer, because their list is shared by clusters with other defaults.
     let default = Some(Peer::of(list.first()?)).filter(|_| is_primary);
     let endpoints = list.iter().filter(|endpoint| endpoint.weight > 0).map(|endpoint| {

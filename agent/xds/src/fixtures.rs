@@ -1,6 +1,11 @@
 //! Configurations for the tests of this crate.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use envoy_types::pb::envoy::r#type::matcher::v3::{StringMatcher, string_matcher::MatchPattern};
 use lictor_api::{mesh::v1, types::connect::LeafCert};
@@ -15,12 +20,16 @@ use crate::{EnvoyVersion, Resources, Translator};
 pub(crate) const VERSION: EnvoyVersion = EnvoyVersion { major: 1, minor: 40, patch: 0 };
 
 pub(crate) fn matches_whole(pattern: &str, text: &str) -> bool {
-    regex::Regex::new(&format!("^(?:{pattern})$")).unwrap().is_match(text)
+    thread_local!(static COMPILED: RefCell<HashMap<String, regex::Regex>> = RefCell::default());
+    let compile = || regex::Regex::new(&format!("^(?:{pattern})$")).unwrap();
+    COMPILED
+        .with_borrow_mut(|all| all.entry(pattern.to_owned()).or_insert_with(compile).is_match(text))
 }
 
 pub(crate) fn matches(matcher: &StringMatcher, text: &str) -> bool {
     match matcher.match_pattern.as_ref().unwrap() {
         MatchPattern::Exact(expected) => expected == text,
+        MatchPattern::Prefix(start) => text.starts_with(start),
         MatchPattern::SafeRegex(pattern) => matches_whole(&pattern.regex, text),
         _ => panic!("the tests evaluate no other comparison"),
     }

@@ -1,17 +1,19 @@
 //! Translates the public listener, which accepts mTLS connections for the local application.
-//!
-//! The filters that authorize HTTP requests are resources of their own, and always have a place in
-//! the listener. A change therefore applies to the next request, also on an open connection.
 
 mod callers;
 mod condition;
 mod expose;
 mod external_authorization;
+pub(crate) mod filters;
 mod intentions;
 mod jwt;
+mod matches;
+mod name_pattern;
 mod requests;
+mod scripts;
+pub(crate) mod sources;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use envoy_types::pb::{
     envoy::{
@@ -28,15 +30,14 @@ use envoy_types::pb::{
 use lictor_api::mesh::v1::Protocol;
 use lictor_mesh::proxy::{Application, InboundListener, ProxyConfig};
 
-use self::external_authorization::ConnectionChecks;
+use self::{external_authorization::ConnectionChecks, sources::Sources};
 use crate::{
     cluster,
     listener::{
         Settings, bind_address, http_manager_filter, listener, network_filter, tcp_proxy_filter,
     },
     message::{duration, pack, socket_address, unix_address},
-    request::EnvoyVersion,
-    resource::Group,
+    resource::{Group, Renewal},
     tls,
 };
 
@@ -45,12 +46,7 @@ const APPLICATION_CLUSTER: &str = "local_app";
 const PUBLIC_LISTENER: &str = "public_listener";
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-pub(crate) fn translate(
-    config: &ProxyConfig,
-    settings: &Settings,
-    version: Option<EnvoyVersion>,
-    group: &mut Group,
-) {
+pub(crate) fn translate(config: &ProxyConfig, settings: &Settings, group: &mut Group) {
     let Some(inbound) = &config.inbound else { return };
     let (application, http) = (&inbound.application, &config.request_handling.inbound_http);
     let protocol = http.as_ref().map_or(Protocol::Tcp, |http| http.protocol());
@@ -58,7 +54,7 @@ pub(crate) fn translate(
     group.add(cluster::resource(&cluster::fixed(APPLICATION_CLUSTER, address, protocol, timeout)));
     expose::translate(inbound, settings, group);
     // The HTTP connections of an earlier listener can outlive a change of the protocol to TCP.
-    let filters = requests::translate_filters(config, group);
+    let filters = filters::translate(config, settings.features, group);
     let idle_timeout = inbound.idle_timeout.unwrap_or(DEFAULT_IDLE_TIMEOUT);
     let resource = match http {
         Some(http) => {
@@ -69,11 +65,13 @@ pub(crate) fn translate(
                 public_listener(inbound, &tls, vec![http_manager_filter(manager)])
             });
             resource.dependents = requests::dependents(&filters);
+            let callers = Sources::of(&config.policy, |rule| rule.allow || rule.http.is_some());
+            resource.renewal = Some(Arc::new(Renewal::LostCaller(callers)));
             resource
         }
         None => {
             let services = &config.request_handling.external_authorization;
-            let checks = ConnectionChecks::translate(services, version, group);
+            let checks = ConnectionChecks::translate(services, settings.features, group);
             let allowed = match checks.denies_all {
                 true => callers::none(),
                 false => callers::allowed(&config.policy, &settings.trust_domain),

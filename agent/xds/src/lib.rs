@@ -15,6 +15,7 @@
 
 mod cluster;
 mod endpoints;
+mod expression;
 mod inbound;
 mod listener;
 mod matcher;

@@ -12,7 +12,10 @@ use envoy_types::pb::{
         extensions::{
             access_loggers::stream::v3::StdoutAccessLog,
             filters::{
-                http::router::v3::Router,
+                http::{
+                    grpc_stats::v3::{FilterConfig, filter_config::PerMethodStatSpecifier},
+                    router::v3::Router,
+                },
                 network::{
                     http_connection_manager::v3::{
                         HttpConnectionManager, HttpFilter, Rds,
@@ -24,13 +27,15 @@ use envoy_types::pb::{
             },
         },
     },
-    google::protobuf::Any,
+    google::protobuf::{Any, BoolValue},
 };
+use lictor_api::mesh::v1::Protocol;
 use lictor_mesh::proxy::ProxyConfig;
 use prost::Message as _;
 
 use crate::{
     message::{duration, flag, from_stream, pack, positive, socket_address},
+    request::Features,
     resource::{Content, Group, Kind, Resource},
     tracing,
 };
@@ -41,6 +46,7 @@ pub(crate) struct Settings {
     pub(crate) service: String,
     pub(crate) trust_domain: String,
     pub(crate) datacenter: String,
+    pub(crate) features: Features,
     max_header_kib: u32,
     logs_requests: bool,
     tracing: Option<Tracing>,
@@ -48,12 +54,13 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// Adds the cluster of a trace collector, or the problem of the tracing settings, to `group`.
-    pub(crate) fn new(config: &ProxyConfig, group: &mut Group) -> Self {
+    pub(crate) fn new(config: &ProxyConfig, features: Features, group: &mut Group) -> Self {
         let http = config.request_handling.settings.as_ref();
         Self {
             service: config.service.clone(),
             trust_domain: config.trust_bundle.trust_domain.clone(),
             datacenter: config.trust_bundle.datacenter.clone(),
+            features,
             max_header_kib: http.map_or(0, |it| it.max_header_bytes.div_ceil(1024)),
             logs_requests: http.is_some_and(|it| it.log_requests),
             tracing: tracing::translate(config, group),
@@ -164,4 +171,12 @@ pub(crate) fn tcp_proxy_filter(proxy: TcpProxy) -> Filter {
 pub(crate) fn http_filter(name: &str, config: Any) -> HttpFilter {
     let config_type = Some(http_filter::ConfigType::TypedConfig(config));
     HttpFilter { name: name.to_owned(), config_type, ..HttpFilter::default() }
+}
+
+/// COMPAT: alerts for Consul use the metrics by method and status.
+pub(crate) fn grpc_metrics(protocol: Protocol) -> Option<HttpFilter> {
+    let per_method_stat_specifier =
+        Some(PerMethodStatSpecifier::StatsForAllMethods(BoolValue { value: true }));
+    let config = FilterConfig { per_method_stat_specifier, ..FilterConfig::default() };
+    (protocol == Protocol::Grpc).then(|| http_filter("envoy.filters.http.grpc_stats", pack(config)))
 }

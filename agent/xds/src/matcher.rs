@@ -9,6 +9,8 @@ use envoy_types::pb::envoy::{
 };
 use lictor_api::mesh::v1::{self, text_match::Comparison};
 
+use crate::expression::Expression;
+
 pub(crate) fn exact(text: &str) -> StringMatcher {
     StringMatcher { match_pattern: Some(MatchPattern::Exact(text.to_owned())), ignore_case: false }
 }
@@ -31,8 +33,11 @@ pub(crate) fn text(rule: &v1::TextMatch) -> StringMatcher {
         {
             return regex("(?s).*");
         }
-        Some(Comparison::Regex(source)) if source.is_empty() => return exact(""),
-        Some(Comparison::Regex(source)) => return regex(&source),
+        Some(Comparison::Regex(source)) => {
+            return regex(
+                &Expression::parse(&source).and_then(|it| it.as_written()).unwrap_or(source),
+            );
+        }
         Some(Comparison::Exact(text)) => Some(MatchPattern::Exact(text)),
         Some(Comparison::Prefix(text)) => Some(MatchPattern::Prefix(text)),
         Some(Comparison::Suffix(text)) => Some(MatchPattern::Suffix(text)),

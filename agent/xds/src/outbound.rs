@@ -1,6 +1,6 @@
 //! Translates one upstream into its clusters, its routes and its local listener.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use envoy_types::pb::envoy::config::{
     core::v3::TrafficDirection,
@@ -12,10 +12,11 @@ use lictor_mesh::proxy::{Entrance, ListenAddress, Upstream};
 use crate::{
     cluster::UpstreamCluster,
     listener::{
-        Settings, bind_address, http_manager_filter, listener, named_routes, tcp_proxy_filter,
+        Settings, bind_address, grpc_metrics, http_manager_filter, listener, named_routes,
+        tcp_proxy_filter,
     },
     message::unix_address,
-    resource::{Group, Kind, Resource, SOCKET_MODE_MARKER},
+    resource::{Group, Kind, Renewal, Resource},
     retries, routes,
 };
 
@@ -40,6 +41,11 @@ pub(crate) fn translate(id: &str, upstream: &Upstream, settings: &Settings) -> G
     if !resolved.routes.is_empty() {
         let translated = routes::translate(id, &resolved.routes, |it| cluster_name(id, it));
         group.add(routes::resource(&translated));
+        if resolved.routes.iter().any(routes::has_conflicting_hash_policies) {
+            group.report_ignored(format!(
+                "Envoy applies the hash policies of one split of {id:?} to all splits; give their resolvers the same policies"
+            ));
+        }
         dependents.push((Kind::Routes, id.to_owned()));
     }
     if let Entrance::Listener { address, .. } = &upstream.entrance {
@@ -48,13 +54,19 @@ pub(crate) fn translate(id: &str, upstream: &Upstream, settings: &Settings) -> G
             let (name, address) = match address {
                 ListenAddress::Tcp { host, port } => (id.to_owned(), bind_address(host, *port)),
                 ListenAddress::Unix { path, mode } => {
-                    (format!("{id}{SOCKET_MODE_MARKER}{mode:o}"), unix_address(path, *mode))
+                    (format!("{id}:mode={mode:o}"), unix_address(path, *mode))
                 }
             };
             let chains = vec![FilterChain { filters, ..FilterChain::default() }];
             listener(&name, address, TrafficDirection::Outbound, chains)
         });
-        group.add(Resource { dependents, ..resource });
+        let renewal = match address {
+            ListenAddress::Tcp { .. } => None,
+            ListenAddress::Unix { path, .. } => {
+                Some(Arc::new(Renewal::SocketMode { id: id.to_owned(), path: path.clone() }))
+            }
+        };
+        group.add(Resource { dependents, renewal, ..resource });
     }
     group
 }
@@ -69,9 +81,14 @@ pub(crate) fn filter(id: &str, upstream: &Upstream, settings: &Settings) -> Filt
         datacenter.unwrap_or(&settings.datacenter)
     );
     match upstream.resolved.routes.is_empty() {
-        true => tcp_proxy_filter(retries::for_connections(settings.tcp_proxy(&stat_prefix, id))),
+        true => tcp_proxy_filter(retries::for_connections(
+            settings.tcp_proxy(&stat_prefix, id),
+            settings.features,
+        )),
         false => {
-            http_manager_filter(settings.http_manager(&stat_prefix, named_routes(id), Vec::new()))
+            let mut splits = upstream.resolved.routes.iter().flat_map(|route| &route.splits);
+            let filters = Vec::from_iter(splits.find_map(|it| grpc_metrics(it.protocol())));
+            http_manager_filter(settings.http_manager(&stat_prefix, named_routes(id), filters))
         }
     }
 }

@@ -6,8 +6,10 @@
 use lictor_api::mesh::v1::{self, text_match::Comparison};
 
 /// The parameters at the end of a segment, as in `/admin;v=1`.
-const PARAMETERS: &str = "(?:(?:;|%3[Bb])[^/]*)?";
-const ANY_SLASH: &str = "(?:/|%2[Ff]|%5[Cc])";
+pub(crate) const PARAMETERS: &str = "(?:(?:;|%3[Bb])[^/]*)?";
+pub(crate) const ANY_SLASH: &str = "(?:/|%2[Ff]|%5[Cc])";
+const ESCAPED_DELIMITER: &str = "%(?:2[1346789abc]|3[abdf]|40|5[bd])";
+const ESCAPED_SLASH: &str = "%(?:2f|5c)";
 /// Matches a path in which normalization has left a dot segment, as in `/public/..%2Fadmin`.
 pub(crate) const HIDDEN_DOT_SEGMENT: &str =
     r"(?is).*(?:/|%2f|%5c)(?:\.|%2e){1,2}(?:(?:;|%3b|/|%2f|%5c).*)?";
@@ -87,15 +89,36 @@ impl<'a> Literal<'a> {
 /// Matches the paths that an application can read differently from the expression `source`.
 /// Spellings that `source` mentions are left out, because its author has decided about them.
 pub(crate) fn ambiguous_for(source: &str) -> Option<String> {
-    let has_escaped_character = !source.bytes().all(|byte| byte.is_ascii_graphic());
-    let escapes = match has_escaped_character {
-        true => "%",
-        false => "%(?:2[1346789abcf]|3[abdf]|40|5[bcd])",
-    };
-    let spellings = [("//", "//"), (";", ";"), ("%", escapes)];
+    let spellings = [
+        ("//", format!("{ANY_SLASH}{PARAMETERS}{ANY_SLASH}")),
+        (";", ";|%3b".to_owned()),
+        ("%", format!("{ESCAPED_DELIMITER}|{ESCAPED_SLASH}")),
+    ];
     let unmentioned = spellings.into_iter().filter(|(text, _)| !source.contains(text));
-    let patterns: Vec<&str> = unmentioned.map(|(_, pattern)| pattern).collect();
-    (!patterns.is_empty()).then(|| format!("(?is).*(?:{}).*", patterns.join("|")))
+    let patterns = Vec::from_iter(unmentioned.map(|(_, pattern)| pattern));
+    (!patterns.is_empty()).then(|| containing(&patterns.join("|")))
+}
+
+/// Matches the paths that have a reading besides the written and the fully decoded one.
+pub(crate) fn with_several_readings() -> String {
+    containing(&format!(
+        ";|%3b|{ANY_SLASH}{{2}}|{ESCAPED_DELIMITER}.*{ESCAPED_SLASH}|{ESCAPED_SLASH}.*{ESCAPED_DELIMITER}"
+    ))
+}
+
+/// Matches the paths with a delimiter that the expression `source` writes as an escape.
+pub(crate) fn with_respelled_character(source: &str) -> Option<String> {
+    let is_respelled = |byte: u8| b"!$&'()*+,:;=@[]~".contains(&byte);
+    let escaped = characters(source).filter(|(_, is_escaped)| *is_escaped);
+    let patterns = Vec::from_iter(escaped.filter_map(|(byte, _)| match byte {
+        b'%' => Some("%[0-9a-f]?(?:[^0-9a-f]|$)".to_owned()),
+        _ => is_respelled(byte).then(|| format!(r"\x{byte:02x}")),
+    }));
+    (!patterns.is_empty()).then(|| containing(&patterns.join("|")))
+}
+
+pub(crate) fn containing(pattern: &str) -> String {
+    format!("(?is).*(?:{pattern}).*")
 }
 
 /// Returns each decoded byte of `text`, and whether it was percent-encoded.
@@ -187,6 +210,6 @@ mod tests {
         let is_ambiguous = |source, path| matches_whole(&ambiguous_for(source).unwrap(), path);
         assert!(is_ambiguous("/p/[^/]+", "/p/a%2Fb") && !is_ambiguous("/p/[^/]+", "/p/a%20b"));
         assert!(!is_ambiguous("/p/([^/]|%2F)+", "/p/a%2Fb"));
-        assert!(is_ambiguous("/p/a b+", "/p/a%20b"));
+        assert!(is_ambiguous("/p/([^/]|%2F)+", "/p/a%2F%2Fb"));
     }
 }

@@ -17,6 +17,10 @@ use crate::{
 /// Makes a version differ from the server's. The end of the version keeps its meaning.
 const UNKNOWN_VERSION_PREFIX: char = '?';
 
+pub(crate) fn original_version(version: &str) -> &str {
+    version.trim_start_matches(UNKNOWN_VERSION_PREFIX)
+}
+
 #[derive(Clone, Default)]
 pub struct Recording {
     resources: [BTreeMap<String, Arc<Resource>>; Kind::ALL.len()],

@@ -63,6 +63,22 @@ pub struct EnvoyVersion {
     pub patch: u32,
 }
 
+/// The newer fields that an Envoy knows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Features {
+    pub(crate) sourced_metadata: bool,
+    pub(crate) tcp_backoff: bool,
+    /// Whether it can connect to the application after an authorization check.
+    pub(crate) delayed_connections: bool,
+}
+
+impl Features {
+    pub(crate) fn of(version: Option<EnvoyVersion>) -> Self {
+        let since = |minor| version >= Some(EnvoyVersion { major: 1, minor, patch: 0 });
+        Self { sourced_metadata: since(33), tcp_backoff: since(34), delayed_connections: since(37) }
+    }
+}
+
 impl Node {
     pub fn version(&self) -> Option<EnvoyVersion> {
         self.build.as_ref()?.version

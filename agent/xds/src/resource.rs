@@ -5,9 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use lictor_api::mesh::{CONFIG_IGNORED, CONFIG_UNSUPPORTED};
 use lictor_rules::stable_hash;
 
-/// Precedes the file mode in the name of a listener on a Unix socket. Envoy sets the mode only when
-/// it creates the socket, so a new mode needs a new listener.
-pub(crate) const SOCKET_MODE_MARKER: &str = ":mode=";
+use crate::inbound::sources::Sources;
 
 /// The types of resources, in the order in which they are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +61,7 @@ impl Kind {
 }
 
 /// One named resource. It has no `Debug`, because it may contain a private key.
+#[derive(Clone)]
 pub(crate) struct Resource {
     pub(crate) kind: Kind,
     pub(crate) name: String,
@@ -75,8 +74,20 @@ pub(crate) struct Resource {
     pub(crate) kept_versions: Vec<String>,
     /// The service of the upstream that the resource belongs to. `None` for inbound resources.
     pub(crate) upstream: Option<String>,
+    /// Envoy reads a file only when it gets the resource, so the resource is sent regularly.
+    pub(crate) reads_files: bool,
+    pub(crate) renewal: Option<Arc<Renewal>>,
 }
 
+/// A change that Envoy applies fully only if it creates a listener anew.
+pub(crate) enum Renewal {
+    /// The filters see only new requests. Holds the callers that may send any request.
+    LostCaller(Sources<bool>),
+    /// Envoy sets the mode when it creates the socket. The names for all modes start with `id`.
+    SocketMode { id: String, path: String },
+}
+
+#[derive(Clone)]
 pub(crate) struct Content {
     pub(crate) version: String,
     pub(crate) bytes: Vec<u8>,
@@ -98,6 +109,8 @@ impl Resource {
             dependents: Vec::new(),
             kept_versions: Vec::new(),
             upstream: None,
+            reads_files: false,
+            renewal: None,
         }
     }
 

@@ -18,6 +18,7 @@ use lictor_api::mesh::{REASON_HEADER, v1};
 use crate::{
     matcher,
     message::{millis, number, pack},
+    request::Features,
 };
 
 /// Envoy has sent no data before this failure, so a retry is safe for every request.
@@ -29,11 +30,11 @@ const FIRST_PAUSE_MILLIS: u32 = 25;
 /// Number of draws with which a retry looks for an endpoint that the request has not tried.
 const ENDPOINT_DRAWS: i64 = 5;
 
-pub(crate) fn for_connections(proxy: TcpProxy) -> TcpProxy {
+pub(crate) fn for_connections(proxy: TcpProxy, features: Features) -> TcpProxy {
     let pause = BackoffStrategy { base_interval: millis(FIRST_PAUSE_MILLIS), max_interval: None };
     TcpProxy {
         max_connect_attempts: number(1 + CONNECT_RETRIES),
-        backoff_options: Some(pause),
+        backoff_options: features.tcp_backoff.then_some(pause),
         ..proxy
     }
 }

@@ -20,6 +20,7 @@ use lictor_api::mesh::v1::{self, hash_policy::Source, text_match::Comparison};
 use prost::Message as _;
 
 use crate::{
+    expression::Expression,
     matcher,
     message::{flag, header, millis, number},
     path_pattern::Literal,
@@ -84,7 +85,9 @@ fn path_match(rule: &v1::TextMatch) -> RouteMatch {
             RouteMatch { case_sensitive, ..by_path(specifier(literal.text.to_owned())) }
         }
         (Some(literal), _) => by_regex(&literal.spellings()),
-        (None, Some(Comparison::Regex(source))) => by_regex(source),
+        (None, Some(Comparison::Regex(source))) => by_regex(
+            Expression::parse(source).and_then(|it| it.spellings()).as_ref().unwrap_or(source),
+        ),
         // Config entries have no other path conditions. Envoy rejects a route without a path.
         (None, _) => RouteMatch::default(),
     }
@@ -126,6 +129,12 @@ fn translate_route(route: &v1::Route, cluster_name: &dyn Fn(&str) -> String) -> 
         response_headers_to_remove: response.removed,
         ..Route::default()
     }
+}
+
+pub(crate) fn has_conflicting_hash_policies(route: &v1::Route) -> bool {
+    let mut lists =
+        route.splits.iter().map(|split| &split.hash_policies).filter(|it| !it.is_empty());
+    lists.next().is_some_and(|first| lists.any(|it| it != first))
 }
 
 fn add_rewrite(route: &v1::Route, action: &mut RouteAction) {

@@ -7,6 +7,7 @@
 //! newest resources in fewer responses, and nothing is queued.
 
 mod channel;
+mod listeners;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,10 +17,14 @@ use envoy_types::pb::{
 };
 use prost::Message as _;
 
-use self::channel::{Batch, Channel};
+use self::{
+    channel::{Batch, Channel},
+    listeners::Listeners,
+};
 use crate::{
+    inbound::filters,
     request::Request,
-    resource::{Kind, Problem, Resource, Resources, SOCKET_MODE_MARKER},
+    resource::{Kind, Problem, Resource, Resources},
 };
 
 /// Maximum memory for the names of one kind that Envoy requests or claims to have.
@@ -36,12 +41,22 @@ pub struct Session {
     /// The endpoints of the clusters in the last response. Envoy acknowledges a cluster only when
     /// it has the endpoints, so they must outlive a change of `resources`.
     promised: BTreeMap<String, Arc<Resource>>,
-    responses: u64,
-    is_closing_socket: bool,
+    /// `None` until Envoy has named the listeners that it has.
+    listeners: Option<Listeners>,
+    last_nonce: u64,
 }
 
 impl Session {
-    pub fn set_resources(&mut self, resources: Resources) {
+    /// Each stream of an Envoy needs another `seed`.
+    pub fn new(seed: u32) -> Self {
+        Self { last_nonce: seed.into(), ..Self::default() }
+    }
+
+    pub fn set_resources(&mut self, mut resources: Resources) {
+        if let Some(listeners) = &mut self.listeners {
+            let translated = &mut resources.by_kind[Kind::Listener as usize];
+            *translated = listeners.adapt(std::mem::take(translated));
+        }
         for kind in Kind::ALL {
             self.channels[kind as usize].forget_outdated_rejections(resources.of(kind));
         }
@@ -56,6 +71,12 @@ impl Session {
         let Some(kind) = Kind::of_type_url(&request.type_url) else {
             return Ok(());
         };
+        if kind == Kind::Listener && self.listeners.is_none() {
+            self.listeners = Some(Listeners::from_versions(&request.initial_versions));
+            if let Some(resources) = self.resources.take() {
+                self.set_resources(resources);
+            }
+        }
         let adds_names = !request.subscribe.is_empty() || !request.initial_versions.is_empty();
         let channel = &mut self.channels[kind as usize];
         channel.receive(kind, request);
@@ -76,8 +97,8 @@ impl Session {
         let resources = self.resources.as_ref()?;
         let next = |kind| Some((kind, self.next_batch(resources, kind)?));
         let (kind, batch) = Kind::ALL.into_iter().find_map(next)?;
-        self.responses += 1;
-        let nonce = self.responses.to_string();
+        self.last_nonce += 1;
+        let nonce = self.last_nonce.to_string();
         let response = encode_response(kind, &batch, nonce.clone());
         for (kind, name) in batch.items.iter().flat_map(|item| &item.resource.dependents) {
             self.channels[*kind as usize].forget_version(name);
@@ -87,21 +108,26 @@ impl Session {
                 self.promised.insert(name.clone(), endpoints.clone());
             }
         }
-        self.is_closing_socket |= closes_socket(&batch);
         self.channels[kind as usize].record_sent(nonce, batch);
         Some(response)
     }
 
-    /// Returns true once after Envoy has acknowledged the removal of a Unix socket. Envoy closes the
-    /// socket a moment later, and until then a new listener at that path would inherit it.
-    pub fn take_closed_socket(&mut self) -> bool {
-        !self.channel(Kind::Listener).awaits_acknowledgement()
-            && std::mem::take(&mut self.is_closing_socket)
+    /// Returns whether [`Self::retry`] must be called regularly, even without a problem.
+    pub fn reads_files(&self) -> bool {
+        self.resources
+            .iter()
+            .flat_map(|it| it.of(Kind::HttpFilter).values())
+            .any(|it| it.reads_files)
     }
 
-    /// Sends the rejected resources again. A port may have become free, or a file readable.
-    pub fn retry_rejected(&mut self) {
+    /// Sends the rejected resources again, and those that read files. A port may have become free,
+    /// or a file may have changed.
+    pub fn retry(&mut self) {
         self.channels.iter_mut().for_each(Channel::retry_rejected);
+        let filters = self.resources.iter().flat_map(|it| it.of(Kind::HttpFilter).values());
+        for filter in filters.filter(|it| it.reads_files) {
+            self.channels[Kind::HttpFilter as usize].reload(&filter.name);
+        }
     }
 
     /// Returns Envoy's rejections, followed by the problems of the translation.
@@ -134,9 +160,6 @@ impl Session {
                 outdated.retain(|name, _| !resources.of(kind).contains_key(name));
                 batch.items.extend(channel.changes(kind, &outdated).items);
             }
-            // Envoy acknowledges the repetition of a rejected filter without applying it, so filters
-            // cannot be isolated after a rejection.
-            Kind::HttpFilter => batch.items.truncate(1),
             Kind::Cluster if !batch.removed.is_empty() && !self.are_routes_current(resources) => {
                 batch.removed.clear();
             }
@@ -151,9 +174,6 @@ impl Session {
                 batch.items.retain(|item| !item.resource.needs_clusters());
             }
             _ => {}
-        }
-        if closes_socket(&batch) {
-            batch.items.clear();
         }
         channel.isolate_suspect(&mut batch);
         let is_awaited = kind.is_wildcard() && !channel.has_responded();
@@ -183,17 +203,18 @@ impl Session {
     }
 }
 
-fn closes_socket(batch: &Batch) -> bool {
-    batch.removed.iter().any(|name| name.contains(SOCKET_MODE_MARKER))
-}
-
 fn encode_response(kind: Kind, batch: &Batch, nonce: String) -> Vec<u8> {
     let resources = batch.items.iter().filter_map(|item| {
         let content = item.content()?;
+        let is_marked = kind == Kind::HttpFilter && item.may_repeat;
+        let marked = is_marked.then(|| filters::with_mark(&content.bytes, nonce.clone())).flatten();
         Some(discovery::Resource {
             name: item.resource.name.clone(),
             version: content.version.clone(),
-            resource: Some(Any { type_url: kind.type_url().into(), value: content.bytes.clone() }),
+            resource: Some(Any {
+                type_url: kind.type_url().into(),
+                value: marked.unwrap_or_else(|| content.bytes.clone()),
+            }),
             ..discovery::Resource::default()
         })
     });

@@ -128,6 +128,11 @@ pub(crate) fn only_on_request() -> Tracing {
 pub(crate) fn translate(config: &ProxyConfig, group: &mut Group) -> Option<Tracing> {
     let handling = &config.request_handling;
     if let Some(json) = &handling.envoy_tracing_json {
+        if handling.settings.as_ref().is_some_and(|it| it.tracing.is_some()) {
+            group.report_ignored(format!(
+                "Envoy does not apply tracing_otlp_url, because {LISTENER_TRACING_KEY} is set"
+            ));
+        }
         let report =
             |error| group.report_ignored(format!("{LISTENER_TRACING_KEY} is not applied: {error}"));
         return parse(json).map_err(report).ok();

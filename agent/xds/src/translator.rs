@@ -11,7 +11,7 @@ use crate::{
     inbound,
     listener::Settings,
     outbound,
-    request::EnvoyVersion,
+    request::{EnvoyVersion, Features},
     resource::{Group, Resources},
     tls, transparent,
 };
@@ -55,8 +55,8 @@ impl Translator {
         if let Some(config) = config {
             self.inbound = Group::default();
             self.inbound.add(tls::roots(&config.trust_bundle));
-            let settings = Settings::new(config, &mut self.inbound);
-            inbound::translate(config, &settings, self.version, &mut self.inbound);
+            let settings = Settings::new(config, Features::of(self.version), &mut self.inbound);
+            inbound::translate(config, &settings, &mut self.inbound);
             if self.settings.as_ref() != Some(&settings) {
                 previous.clear();
             }

@@ -126,7 +126,7 @@ impl Handler<TrackedRequest> for GatewayRequests {
                 direct_remote: Some(self.peer),
                 local: exchange.session().local_address,
                 version: head.version,
-                request_headers: None,
+                start_time: std::time::UNIX_EPOCH.elapsed().unwrap_or_default(),
             };
             let (split, mut response) =
                 match routed.prepare(&mut head, &mut exchange, &variables).await {
@@ -139,11 +139,10 @@ impl Handler<TrackedRequest> for GatewayRequests {
                     }
                     Err(reply) => (None, reply.send(exchange)),
                 };
-            let variables = Variables { request_headers: Some(&head.headers), ..variables };
             for changes in
                 split.iter().flat_map(|it| &it.response_headers).chain(&actions.response_headers)
             {
-                changes.apply(response.headers_mut(), &variables);
+                changes.edit_response(response.headers_mut(), &head, &variables);
             }
             if let Some(cors) = &actions.cors {
                 cors.apply(origin.as_ref(), response.headers_mut());
@@ -280,7 +279,7 @@ impl GatewayRequests {
         gateway: GatewayRoute<'_>,
         head: &mut Parts,
         exchange: Box<Exchange>,
-        variables: Variables<'_>,
+        variables: Variables,
     ) -> Response<ResponseBody> {
         if let Some(status) = gateway.split.error_status {
             let outcome = Outcome::because(Class::InvalidRoute, "the route's backend is not valid");
@@ -304,7 +303,7 @@ impl<'a> Routed<'a> {
         self,
         head: &mut Parts,
         exchange: &mut Exchange,
-        variables: &Variables<'_>,
+        variables: &Variables,
     ) -> Result<(&'a Split, &'a RouteMetrics), Reply> {
         let MeteredRoute { actions, metrics } = self.route;
         let drawn = actions.draw_split(|total| rand::rng().random_range(0..total));
@@ -333,7 +332,7 @@ impl<'a> Routed<'a> {
             return Err(Outcome::because(Class::InvalidRoute, reason).into());
         };
         for changes in actions.request_headers.iter().chain(&split.request_headers) {
-            changes.apply(&mut head.headers, variables);
+            changes.edit_request(head, variables);
         }
         if let Some(change) = &split.path {
             record_original_path(head);

@@ -110,7 +110,7 @@ pub(super) fn request_context<'a>(
         direct_remote: None,
         local: session.local_address,
         version: head.version,
-        request_headers: None,
+        start_time: std::time::UNIX_EPOCH.elapsed().unwrap_or_default(),
     };
     RequestContext { variables, drain, gateway: None }
 }

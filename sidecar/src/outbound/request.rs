@@ -28,7 +28,7 @@ const ORIGINAL_PATH: HeaderName = HeaderName::from_static("x-envoy-original-path
 
 /// What a router needs to know about the origin of a request.
 pub(crate) struct RequestContext<'a> {
-    pub(crate) variables: Variables<'a>,
+    pub(crate) variables: Variables,
     pub(crate) drain: &'a Drain,
     pub(crate) gateway: Option<GatewayRoute<'a>>,
 }
@@ -70,17 +70,16 @@ impl Router {
         exchange.record.telemetry.set_peer(cluster.handle.peer(None));
         exchange.record.telemetry.begin_wait();
         let variables = &context.variables;
-        split.request_headers.apply(&mut head.headers, variables);
-        route.request_headers.apply(&mut head.headers, variables);
+        split.request_headers.edit_request(head, variables);
+        route.request_headers.edit_request(head, variables);
         let hash = split.hasher.hash(head, variables.remote.ip(), || rand::rng().random());
         let forwarded = cluster.forward(head, &mut exchange, (route, split), hash.value, context);
         let mut response = match forwarded.await {
             Ok(response) => exchange.respond(response),
             Err(outcome) => exchange.reject(outcome, None),
         };
-        let variables = Variables { request_headers: Some(&head.headers), ..*variables };
-        split.response_headers.apply(response.headers_mut(), &variables);
-        route.response_headers.apply(response.headers_mut(), &variables);
+        split.response_headers.edit_response(response.headers_mut(), head, variables);
+        route.response_headers.edit_response(response.headers_mut(), head, variables);
         for cookie in hash.set_cookies {
             response.headers_mut().append(header::SET_COOKIE, cookie);
         }

@@ -4,10 +4,12 @@
 use std::time::Duration;
 
 use super::{
-    model::{Expected, Model, Source},
+    model::{Expected, Model},
     operations::Operation,
     topology::{Caller, Flow, Instance, Node, Part, Service},
 };
+
+pub(super) const ENVOY_DRAIN_SECONDS: u64 = 2;
 
 struct Exclusion {
     reason: &'static str,
@@ -25,8 +27,8 @@ enum Scope {
     Delay(Duration, fn(Flow, &Expected) -> bool),
     /// `explain` may miss that the flow fails.
     Diagnosis(fn(&Model, Flow, &Expected) -> bool),
-    /// A stream to the instance may outlive its permission.
-    Revocation(fn(Instance) -> bool),
+    /// A change of its intentions ends the connections of all callers to the instance, within this time.
+    Drain(Duration, fn(Instance) -> bool),
 }
 
 const EXCLUSIONS: &[Exclusion] = &[
@@ -45,15 +47,6 @@ const EXCLUSIONS: &[Exclusion] = &[
                 _ => return false,
             };
             model.faults.keys().any(|part| affects(service, part))
-        }),
-    },
-    Exclusion {
-        reason: "Envoy gets a namespace as a list of names from its own datacenter's catalog",
-        scope: Scope::Operation(|_, operation| {
-            let Operation::SetIntention(Source::ProdNamespace, service, _) = operation else {
-                return false;
-            };
-            Instance::all().any(|instance| instance.0 == service && instance.has_envoy())
         }),
     },
     Exclusion {
@@ -78,8 +71,8 @@ const EXCLUSIONS: &[Exclusion] = &[
         }),
     },
     Exclusion {
-        reason: "Envoy keeps the open streams of a denied caller",
-        scope: Scope::Revocation(Instance::has_envoy),
+        reason: "Envoy cannot close the connections of only one caller",
+        scope: Scope::Drain(Duration::from_secs(ENVOY_DRAIN_SECONDS + 3), Instance::has_envoy),
     },
     Exclusion {
         reason: "Envoy does not report its calls, so only a sidecar in the same datacenter sees them hang",
@@ -113,8 +106,9 @@ pub(super) fn has_delay(flow: Flow, expected: &Expected, delay: Duration) -> boo
         .is_some()
 }
 
-pub(super) fn has_revocation(instance: Instance) -> bool {
-    find(|scope| matches!(scope, Scope::Revocation(applies) if applies(instance))).is_some()
+pub(super) fn has_drain(instance: Instance, delay: Duration) -> bool {
+    find(|scope| matches!(scope, Scope::Drain(max, applies) if delay <= *max && applies(instance)))
+        .is_some()
 }
 
 pub(super) fn hides_failure(model: &Model, flow: Flow, expected: &Expected) -> bool {

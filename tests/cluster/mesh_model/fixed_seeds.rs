@@ -30,7 +30,9 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny must hold throughout.
-pub(super) const ROUTINE_WORK: [Operation; 10] = [
+pub(super) const ROUTINE_WORK: [Operation; 12] = [
+    SetIntention(Source::ProdNamespace, Service::Db, Some(Access::Deny)),
+    SetIntention(Source::ProdNamespace, Service::Db, None),
     SetIntention(Source::Caller(Caller::Web), Service::Feed, Some(Access::Deny)),
     MoveLegacy,
     RenewCertificate,

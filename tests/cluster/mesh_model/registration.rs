@@ -108,9 +108,10 @@ impl Registration {
             ),
             None if is_envoy => format!(
                 "consul connect envoy {flags} -envoy-binary='{}' -admin-bind={} \
-                 -- --concurrency 1",
+                 -- --concurrency 1 --drain-strategy immediate --drain-time-s {}",
                 tools::envoy().display(),
-                self.admin_address()
+                self.admin_address(),
+                super::exclusions::ENVOY_DRAIN_SECONDS
             ),
             None => format!("consul connect proxy {flags}"),
         }

@@ -88,25 +88,48 @@ impl Timeline {
     pub(super) fn excuses(&self, observed: &Observation) -> bool {
         let Observation { flow, started, ended, .. } = *observed;
         let disturbed = self.disturbed_parts(started, ended);
-        self.states.iter().rev().any(|state| {
-            let model = &state.value;
-            let expected =
-                expect(model, flow, |used| disturbed.iter().any(|it| affects(*it, used)));
-            let is_delayed = |until| exclusions::has_delay(flow, &expected, started - until);
-            if !state.overlaps(started, ended) && !state.until.is_some_and(is_delayed) {
-                return false;
-            }
-            match observed.outcome {
-                Outcome::StreamBroke(instance, _) => may_break(model, flow, instance, &disturbed),
-                Outcome::Failed(_) if self.excuses_failure(model, flow) => true,
-                // A terminating gateway denies requests on the connections of a removed link.
-                Outcome::Denied
-                    if flow.service == Service::Legacy && !model.config.is_legacy_linked =>
-                {
-                    true
+        self.is_drained(observed)
+            || self.states.iter().rev().any(|state| {
+                let model = &state.value;
+                let expected =
+                    expect(model, flow, |used| disturbed.iter().any(|it| affects(*it, used)));
+                let is_delayed = |until| exclusions::has_delay(flow, &expected, started - until);
+                if !state.overlaps(started, ended) && !state.until.is_some_and(is_delayed) {
+                    return false;
                 }
-                _ => permits(model, &expected, observed),
+                match observed.outcome {
+                    Outcome::StreamBroke(instance, _) => {
+                        may_break(model, flow, instance, &disturbed)
+                    }
+                    Outcome::Failed(_) if self.excuses_failure(model, flow) => true,
+                    // A terminating gateway denies requests on the connections of a removed link.
+                    Outcome::Denied
+                        if flow.service == Service::Legacy && !model.config.is_legacy_linked =>
+                    {
+                        true
+                    }
+                    _ => permits(model, &expected, observed),
+                }
+            })
+    }
+
+    /// HTTP requests move to new connections before a drain ends.
+    fn is_drained(&self, observed: &Observation) -> bool {
+        let Observation { flow, started, ended, .. } = *observed;
+        let is_affected = |instance: &Instance| match observed.outcome {
+            Outcome::StreamBroke(other, _) => other == *instance,
+            Outcome::Failed(_) => {
+                instance.0 == flow.service && flow.service.protocol() == Protocol::Tcp
             }
+            _ => false,
+        };
+        Instance::all().filter(is_affected).any(|instance| {
+            self.states.windows(2).any(|pair| {
+                let [before, after] =
+                    [0, 1].map(|it| &pair[it].value.config_in(instance.dc()).intentions);
+                let delay = pair[0].until.map_or(Duration::ZERO, |until| started - until);
+                before != after && pair[1].from <= ended && exclusions::has_drain(instance, delay)
+            })
         })
     }
 
@@ -169,9 +192,7 @@ fn permits(model: &Model, expected: &Expected, observed: &Observation) -> bool {
         Outcome::Failed(_) => {
             expected.may_fail || expected.may_be_denied && flow.service.protocol() == Protocol::Tcp
         }
-        Outcome::StreamContinued(instance) => {
-            !model.revokes_stream(flow, instance) || exclusions::has_revocation(instance)
-        }
+        Outcome::StreamContinued(instance) => !model.revokes_stream(flow, instance),
         Outcome::StreamBroke(..) => false,
     }
 }

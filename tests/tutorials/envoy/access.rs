@@ -1,10 +1,9 @@
 //! Intentions, JWTs, rate limits and external authorization, as Envoy enforces them.
 
 use std::{
-    io::{ErrorKind, Read as _, Write as _},
+    io::{Read as _, Write as _},
     net::{Shutdown, TcpListener, TcpStream},
     thread,
-    time::Duration,
 };
 
 use base64::{
@@ -255,6 +254,8 @@ fn denied_tcp_caller_reads_nothing() {
         (json!([source("Web", "deny")]), ""),
         (json!([source("web", "allow"), source("*", "deny")]), "hello"),
         (json!([source("we", "allow"), source("*", "deny")]), ""),
+        (json!([source("*.default", "allow"), source("*", "deny")]), "hello"),
+        (json!([source("*.default", "deny"), source("web.prod", "deny")]), ""),
     ] {
         mesh.write_entry("service-intentions", "db", json!({ "Sources": sources }));
         wait_for_greeting(expected);
@@ -265,12 +266,21 @@ fn denied_tcp_caller_reads_nothing() {
     let extension =
         json!({ "Name": "builtin/ext-authz", "Required": true, "Arguments": { "Config": config } });
     mesh.write_entry("service-defaults", "db", json!({ "EnvoyExtensions": [extension] }));
-    eventually("the greeting to wait for the authorization service", || {
-        let mut socket = client.open_socket().ok()?;
-        socket.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
-        socket.read(&mut [0]).is_err_and(|it| it.kind() == ErrorKind::WouldBlock).then_some(())
+    let count = |name: &str| mesh.admin_of("db").outcome(&format!("GET /stats?filter={name}"), &[]);
+    eventually("the first failed check", || {
+        client.outcome("GET /", &[]);
+        count("ext_authz.public_listener.error")
+            .lines()
+            .any(|it| !it.ends_with(": 0"))
+            .then_some(())
     });
+    let connections = count("local_app.upstream_cx_total");
     assert!(client.outcome("GET /", &[]).starts_with("error"));
+    assert_eq!(
+        count("local_app.upstream_cx_total"),
+        connections,
+        "the application cannot speak first"
+    );
     stopper.shutdown(Shutdown::Both).unwrap();
     server.join().unwrap();
 }

@@ -36,6 +36,7 @@ pub(crate) struct Mesh {
     commands: BTreeMap<String, Command>,
     /// If set, the next sidecars run this Envoy.
     pub(crate) envoy: Option<PathBuf>,
+    pub(crate) envoy_flags: &'static [&'static str],
     /// The port of the calling sidecar's metrics.
     pub(crate) metrics_port: u16,
     pub(crate) agent: Agent,
@@ -60,6 +61,7 @@ impl Mesh {
             admins,
             commands: BTreeMap::new(),
             envoy: None,
+            envoy_flags: &[],
             metrics_port: ports::free(),
             agent,
         }
@@ -139,13 +141,20 @@ impl Mesh {
 
     /// Starts the sidecar of [`CALLER`], with each upstream at the port of its client.
     pub(crate) fn start_caller_at(&mut self, upstreams: &[(&str, Client)]) {
+        self.start_named_caller(CALLER, upstreams);
+    }
+
+    pub(crate) fn start_named_caller(&mut self, caller: &str, upstreams: &[(&str, Client)]) {
         let definitions: Vec<Value> = (upstreams.iter())
             .map(|(name, client)| json!({ "DestinationName": name, "LocalBindPort": client.port }))
             .collect();
-        let service = json!({ "Name": CALLER, "Port": ports::free() });
+        let service = json!({ "Name": caller, "Port": ports::free() });
         let sidecar = json!({ "Proxy": { "Upstreams": definitions } });
-        let metrics = format!("--metrics=127.0.0.1:{}", self.metrics_port);
-        self.register_and_start(CALLER, service, sidecar, &[&metrics]);
+        let metrics = format!(
+            "--metrics=127.0.0.1:{}",
+            if caller == CALLER { self.metrics_port } else { ports::free() }
+        );
+        self.register_and_start(caller, service, sidecar, &[&metrics]);
     }
 
     fn register_and_start(
@@ -168,7 +177,7 @@ impl Mesh {
             command = Command::new(binary("lictor"));
             command.args(["connect", "envoy", "-http-addr", &url, "-sidecar-for", id]);
             command.args(["-admin-bind", &address, "-envoy-binary"]).arg(envoy);
-            command.args(["--", "--concurrency", "1"]);
+            command.args(["--", "--concurrency", "1"]).args(self.envoy_flags);
         } else {
             command = Command::new(binary("lictor-sidecar"));
             command.args(["--server", &url, "--sidecar-for", id]).args(flags);

@@ -28,8 +28,9 @@ pub(super) fn build(source: &AclSource) -> Result<Acl, ConfigError> {
     if !enabled && !default_allow {
         return Err(ConfigError::invalid(
             "acl.default_policy",
-            "is \"deny\" while acl.enabled is not true: nothing would be denied; set acl.enabled \
-             to true or remove the policy",
+            "is \"deny\" while acl.enabled is not true: no API request would be denied; set \
+             acl.enabled to true, or replace the policy with default_intention_policy = \"deny\", \
+             which keeps mesh calls denied",
         ));
     }
     for token in &source.initial_tokens {

@@ -180,6 +180,7 @@ fn errors_name_the_key_and_value() {
         (r#"{"auto_encrypt":{"tls":true}}"#, "auto_encrypt.tls can only be used on a client"),
         (r#"{"auto_encrypt":{"allow_tls":true,"dns_san":["server.dc1.consul"]}}"#, "dns_san"),
         (r#"{"connect":{"ca_config":{"leaf_cert_ttl":"1s"}}}"#, "leaf_cert_ttl is 1s"),
+        (r#"{"acl":{"default_policy":"deny"}}"#, "with default_intention_policy = \"deny\""),
         (r#"{"default_intention_policy":"maybe"}"#, "\"maybe\""),
         (r#"{"recursors":["10.0.0.256"]}"#, "recursors \"10.0.0.256\""),
         (r#"{"gossip_lan":{"probe_interval":"0s"}}"#, "gossip_lan.probe_interval is 0s"),

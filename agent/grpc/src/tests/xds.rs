@@ -135,7 +135,9 @@ async fn silent_stream_delays_no_other_and_unaffected_stream_gets_nothing() {
         agent.register_db(status).await;
         assert_eq!(affected.next().await.unwrap()[0].contains("/svc/db"), has_identity);
     }
-    assert!(unaffected.responses.message().now_or_never().is_none());
+    // Responses keep their order, so an unneeded one would arrive first.
+    agent.register(r#"{"Name": "solo", "Port": 1, "Connect": {"SidecarService": {"Proxy": {"LocalServiceAddress": "127.0.0.7"}}}}"#);
+    assert!(unaffected.next().await.unwrap().concat().contains("127.0.0.7"));
     drop((silent, affected, unaffected));
     agent.stop().await;
 }

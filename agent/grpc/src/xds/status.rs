@@ -65,7 +65,7 @@ impl StatusReporter {
             status: SidecarStatus { version, ..SidecarStatus::default() },
             problems: Vec::new(),
             due: Instant::now() + REPORT_DELAY,
-            retry_at: Instant::now(),
+            retry_at: Instant::now() + PROBLEM_PERIOD,
             submission: None,
         }
     }
@@ -107,9 +107,9 @@ impl StatusReporter {
         self.due = self.due.min(Instant::now() + REPORT_DELAY);
     }
 
-    /// Submits the reports that are due. Returns when it is time to retry the rejected resources.
-    /// Cancel safe.
-    pub(super) async fn report_until_retry(&mut self) {
+    /// Submits the reports that are due. Returns when it is time to retry the rejected resources,
+    /// or to read files again. Cancel safe.
+    pub(super) async fn report_until_retry(&mut self, reads_files: bool) {
         loop {
             if let Some(submission) = &mut self.submission {
                 if !submission.await {
@@ -121,7 +121,7 @@ impl StatusReporter {
                 self.rounds.record_answer(round);
             }
             let has_problems = !self.problems.is_empty();
-            let is_retry_next = has_problems && self.retry_at <= self.due;
+            let is_retry_next = (has_problems || reads_files) && self.retry_at <= self.due;
             tokio::select! {
                 () = sleep_until(if is_retry_next { self.retry_at } else { self.due }) => {}
                 round = self.rounds.next_round() => {

@@ -27,8 +27,6 @@ use crate::{
 
 /// Maximum duration of one wait for the renewal of a certificate.
 const RENEWAL_WAIT: Duration = Duration::from_secs(3600);
-/// Time for Envoy's worker threads to release the socket of a removed listener.
-const SOCKET_CLOSE_DELAY: Duration = Duration::from_millis(500);
 const SIGNING_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct EnvoyStream {
@@ -58,7 +56,7 @@ impl EnvoyStream {
             service,
             requests: opening.rest,
             translator: Translator::new(opening.node.version()),
-            session: Session::default(),
+            session: Session::new(rand::random()),
             reporter,
         });
         stream.receive(&opening.first)?;
@@ -86,9 +84,6 @@ impl EnvoyStream {
     /// Returns the next response, or `None` once Envoy has ended its requests.
     async fn next(&mut self) -> Result<Option<Vec<u8>>, Status> {
         loop {
-            if self.session.take_closed_socket() {
-                tokio::time::sleep(SOCKET_CLOSE_DELAY).await;
-            }
             if let Some(response) = self.session.next_response() {
                 // The response may have waited for a request since the last compilation.
                 self.watch.authorize()?;
@@ -110,7 +105,7 @@ impl EnvoyStream {
                     self.publish()?;
                 }
                 leaf = &mut self.next_leaf => self.set_certificate(&leaf?)?,
-                () = self.reporter.report_until_retry() => self.session.retry_rejected(),
+                () = self.reporter.report_until_retry(self.session.reads_files()) => self.session.retry(),
             }
         }
     }

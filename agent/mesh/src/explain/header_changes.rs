@@ -13,7 +13,7 @@ pub(super) fn change_headers(request: &mut Parts, editor: &HeaderEditor) {
         remote: address,
         local: address,
         version: request.version,
-        request_headers: None,
+        start_time: std::time::Duration::ZERO,
     };
-    editor.apply(&mut request.headers, &variables);
+    editor.edit_request(request, &variables);
 }

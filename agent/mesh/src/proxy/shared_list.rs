@@ -13,7 +13,7 @@ pub struct SharedList<T>(Option<Arc<Contents<T>>>);
 struct Contents<T> {
     items: Vec<T>,
     hash: OnceLock<u64>,
-    encodings: [OnceLock<Vec<u8>>; 4],
+    encodings: [[OnceLock<Vec<u8>>; 2]; 2],
 }
 
 /// The use of a list of endpoints in a cluster. Each role has its own encoding.
@@ -21,8 +21,13 @@ struct Contents<T> {
 pub enum Role {
     Primary,
     Backup,
-    EnvoyPrimary,
-    EnvoyBackup,
+}
+
+/// The protocol of a proxy's configuration stream.
+#[derive(Clone, Copy)]
+pub enum Encoding {
+    Native,
+    Xds,
 }
 
 impl<T> SharedList<T> {
@@ -31,10 +36,15 @@ impl<T> SharedList<T> {
         self.0.as_ref().map(|list| *list.hash.get_or_init(|| hash(&list.items)))
     }
 
-    /// Returns the result of the first call's `encode` for this role. An empty list has no bytes.
-    pub fn encode_once(&self, role: Role, encode: impl FnOnce(&[T]) -> Vec<u8>) -> &[u8] {
+    /// Returns the result of the first call's `encode` for this use. An empty list has no bytes.
+    pub fn encode_once(
+        &self,
+        encoding: Encoding,
+        role: Role,
+        encode: impl FnOnce(&[T]) -> Vec<u8>,
+    ) -> &[u8] {
         let Some(list) = &self.0 else { return &[] };
-        list.encodings[role as usize].get_or_init(|| encode(&list.items))
+        list.encodings[encoding as usize][role as usize].get_or_init(|| encode(&list.items))
     }
 }
 

@@ -15,7 +15,8 @@ use super::outbound::{
     cluster_id, cluster_message, encode_endpoints, routing_message, upstream_message,
 };
 use crate::proxy::{
-    Cluster, CompileCache, Endpoint, ResolvedUpstream, Role, Upstream, UpstreamHashes, Upstreams,
+    Cluster, CompileCache, Encoding, Endpoint, ResolvedUpstream, Role, Upstream, UpstreamHashes,
+    Upstreams,
 };
 
 /// Field numbers of `WatchResponse`.
@@ -122,8 +123,11 @@ impl Update<'_> {
 
     fn add_cluster(&mut self, field: u32, message: &v1::Upstream, cluster: &Cluster) {
         let [primary, backup] =
-            [(&cluster.endpoints, Role::Primary), (&cluster.backup_endpoints, Role::Backup)]
-                .map(|(list, role)| list.encode_once(role, |it| encode_endpoints(it, role)));
+            [(&cluster.endpoints, Role::Primary), (&cluster.backup_endpoints, Role::Backup)].map(
+                |(list, role)| {
+                    list.encode_once(Encoding::Native, role, |it| encode_endpoints(it, role))
+                },
+            );
         self.add_field(field, &[&message.encode_to_vec(), primary, backup]);
     }
 

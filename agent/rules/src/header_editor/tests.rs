@@ -17,11 +17,17 @@ fn edit(changes: &v1::HeaderChanges, request: &str, original: Option<&HeaderMap>
         remote: "[::ffff:192.0.2.1]:4000".parse().unwrap(),
         local: "[::1]:80".parse().unwrap(),
         version: Version::HTTP_2,
-        request_headers: original,
+        start_time: std::time::Duration::from_micros(86_401_020_300),
     };
-    let mut headers = parse_request(request).headers;
-    HeaderEditor::compile(Some(changes)).unwrap().apply(&mut headers, &variables);
-    headers
+    let (mut message, editor) =
+        (parse_request(request), HeaderEditor::compile(Some(changes)).unwrap());
+    let mut answered = parse_request("GET /");
+    answered.headers = original.cloned().unwrap_or_default();
+    match original {
+        Some(_) => editor.edit_response(&mut message.headers, &answered, &variables),
+        None => editor.edit_request(&mut message, &variables),
+    }
+    message.headers
 }
 
 #[test]
@@ -42,6 +48,9 @@ fn removes_then_replaces_then_appends() {
 fn substitutes_variables() {
     for (template, expected) in [
         ("100%%", "100%"),
+        ("%REQ(:method)% %REQ(:path)% %REQ(x-missing?host)%", "GET / web"),
+        ("t=%START_TIME(%s.%3f)%%% %START_TIME(%T.%f%z)%", "t=86401.020% 00:00:01.020300000+0000"),
+        ("%START_TIME%", "1970-01-02T00:00:01.020Z"),
         ("for=%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%;%%", "for=192.0.2.1;%"),
         ("%DOWNSTREAM_DIRECT_REMOTE_ADDRESS%", "192.0.2.1:4000"),
         ("%DOWNSTREAM_LOCAL_ADDRESS% %DOWNSTREAM_LOCAL_PORT%", "[::1]:80 80"),
@@ -58,7 +67,7 @@ fn direct_remote_is_the_proxy_in_front_of_the_client() {
         remote: "192.0.2.1:4000".parse().unwrap(),
         local: "10.0.0.1:80".parse().unwrap(),
         version: Version::HTTP_11,
-        request_headers: None,
+        start_time: std::time::Duration::ZERO,
     };
     for (template, expected) in [
         ("%DOWNSTREAM_DIRECT_REMOTE_ADDRESS%", "10.0.0.7:5000"),
@@ -69,7 +78,7 @@ fn direct_remote_is_the_proxy_in_front_of_the_client() {
     ] {
         let editor = HeaderEditor::compile(Some(&set_changes("x", template))).unwrap();
         let mut headers = HeaderMap::new();
-        editor.apply(&mut headers, &variables);
+        editor.edit_response(&mut headers, &parse_request("GET /"), &variables);
         assert_eq!(headers["x"], expected);
     }
 }
@@ -107,7 +116,7 @@ fn rejects_invalid_changes() {
         (set_changes("a b", "1"), "invalid header name"),
         (set_changes("x", "a\r\nb: %PROTOCOL%"), "line break"),
         (set_changes("x", "100%"), "write %%"),
-        (set_changes("x", "%START_TIME%"), "%PROTOCOL%"),
+        (set_changes("x", "%START_TIME(%Q)%"), "%PROTOCOL%"),
         (set_changes("x", "%REQ(a b)%"), "unsupported variable %REQ(a b)%"),
         (set_changes("x", &"a".repeat(20_000)), "too long"),
     ] {

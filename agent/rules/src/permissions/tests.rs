@@ -170,3 +170,30 @@ fn a_restriction_that_can_never_match_is_invalid() {
         assert_eq!(Permissions::compile(&intention).is_ok(), allow);
     }
 }
+
+#[test]
+fn each_value_of_a_repeated_header_must_be_allowed() {
+    let header = |allow, name: &str, value| {
+        let headers =
+            vec![v1::FieldMatch { name: name.to_owned(), value: Some(value), invert: false }];
+        v1::Permission {
+            allow,
+            r#match: Some(v1::HttpMatch { headers, ..<_>::default() }),
+            jwt: None,
+        }
+    };
+    let rules = vec![
+        header(false, "role", text_match(Exact, "root")),
+        header(true, "zone", text_match(Prefix, "eu")),
+    ];
+    assert_statuses(
+        &compile(rules, false),
+        &[
+            ("GET / | zone: eu1 | role: root", 403),
+            ("GET / | zone: eu1 | role: guest | role: root", 400),
+            ("GET / | zone: eu1 | zone: us1", 400),
+            ("GET / | zone: us1 | zone: eu1", 403),
+            ("GET / | zone: eu1 | zone: eu2 | role: a | role: b", 200),
+        ],
+    );
+}

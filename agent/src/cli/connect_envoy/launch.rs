@@ -16,6 +16,8 @@ use anyhow::{Context, anyhow, bail, ensure};
 use lictor_api::envoy_settings::SUPPORTED_ENVOY_VERSIONS;
 use rustix::fs::{MemfdFlags, memfd_create};
 
+/// The first version that knows all fields of the bootstrap.
+const OLDEST_VERSION: (u32, u32) = (1, 28);
 const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 const DISABLE_HOT_RESTART: &str = "--disable-hot-restart";
 /// With one of these arguments, the user has decided whether Envoy uses hot restart.
@@ -115,18 +117,24 @@ impl Envoy {
     }
 }
 
-/// Fails unless the minor version of `version` is supported.
-pub(super) fn check_version(version: &str) -> anyhow::Result<()> {
+/// Fails unless the minor version of `version` is supported. Returns a warning for an untested one.
+pub(super) fn check_version(version: &str) -> anyhow::Result<Option<String>> {
     let minor = minor_version(version)
         .with_context(|| format!("-envoy-version {version:?} must be a version such as 1.40.2"))?;
     let supported = Vec::from_iter(SUPPORTED_ENVOY_VERSIONS.into_iter().filter_map(minor_version));
     let names = Vec::from_iter(supported.iter().map(|(major, minor)| format!("{major}.{minor}")));
+    if minor >= OLDEST_VERSION && supported.iter().all(|it| minor < *it) {
+        return Ok(Some(format!(
+            "Envoy {version} is not tested with lictor; upgrade to one of {}",
+            names.join(", ")
+        )));
+    }
     ensure!(
         supported.contains(&minor),
         "Envoy {version} is not supported. Install one of the versions {}, or {SKIP_CHECK_ADVICE}.",
         names.join(", ")
     );
-    Ok(())
+    Ok(None)
 }
 
 /// Finds the version in `PROGRAM  version: COMMIT/VERSION/STATE/BUILD/TLS`.
@@ -197,8 +205,9 @@ mod tests {
         for version in SUPPORTED_ENVOY_VERSIONS {
             let (minor, _) = version.rsplit_once('.').unwrap();
             check_version(&format!("{minor}.99")).unwrap();
-            check_version(&format!("v{minor}")).unwrap();
+            assert_eq!(check_version(&format!("v{minor}")).unwrap(), None);
         }
+        assert!(check_version("1.31.10").unwrap().unwrap().contains("not tested"));
         for (version, expected) in [
             ("1.4.0", "-ignore-envoy-compatibility"),
             ("2.40.0", "is not supported"),

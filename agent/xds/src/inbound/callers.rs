@@ -6,31 +6,12 @@
 use std::collections::BTreeMap;
 
 use envoy_types::pb::envoy::r#type::matcher::v3::StringMatcher;
-use lictor_api::{names::ANY, spiffe::is_service_name};
-use lictor_mesh::proxy::{Policy, Rule};
+use lictor_api::namespace::{DEFAULT, is_namespace_name};
+use lictor_mesh::proxy::Policy;
+use regex_syntax::escape;
 
+use super::{name_pattern::Text, sources::Sources};
 use crate::matcher;
-
-/// The intention that decides for each caller.
-pub(super) struct Sources<'a> {
-    /// By service name, in lower case.
-    pub(super) named: BTreeMap<String, &'a Rule>,
-    /// `None` leaves the other callers to the default policy.
-    pub(super) others: Option<&'a Rule>,
-}
-
-impl<'a> Sources<'a> {
-    /// The compiler must have replaced each `*.NAMESPACE` with the names of its services.
-    pub(super) fn of(policy: &'a Policy) -> Self {
-        let mut named = BTreeMap::new();
-        let before_wildcard = policy.rules.iter().take_while(|rule| rule.source != ANY);
-        // No certificate has any other name.
-        for rule in before_wildcard.filter(|rule| is_service_name(&rule.source)) {
-            named.entry(rule.source.to_ascii_lowercase()).or_insert(rule);
-        }
-        Self { named, others: policy.rules.iter().find(|rule| rule.source == ANY) }
-    }
-}
 
 /// Matches every service of the trust domain, in any datacenter.
 pub(super) fn any(trust_domain: &str) -> StringMatcher {
@@ -43,47 +24,67 @@ pub(super) fn none() -> StringMatcher {
 
 /// Matches the services that may open a TCP connection.
 pub(super) fn allowed(policy: &Policy, trust_domain: &str) -> StringMatcher {
-    let Sources { named, others } = Sources::of(policy);
-    let allows_others = others.map_or(policy.default_allow, |rule| rule.allow);
-    let exceptions = named.iter().filter(|(_, rule)| rule.allow != allows_others);
-    let names: Vec<&str> = exceptions.map(|(name, _)| name.as_str()).collect();
-    match (allows_others, &names[..]) {
-        (true, []) => any(trust_domain),
-        (true, names) => with_name(trust_domain, &all_except(names)),
-        (false, []) => none(),
-        (false, names) => {
-            let escaped: Vec<String> =
-                names.iter().map(|name| regex_syntax::escape(name)).collect();
-            with_name(trust_domain, &escaped.join("|"))
+    let sources = Sources::of(policy, |rule| rule.allow);
+    let named =
+        |allow: bool| sources.named.iter().filter(move |it| *it.1 == allow).map(|it| it.0.as_str());
+    let denied = Vec::from_iter(named(false));
+    let choices = match (sources.others && sources.namespaces.values().all(|it| *it), &denied[..]) {
+        (true, []) => return any(trust_domain),
+        (true, _) => vec![Text::Any.except(&denied)],
+        (false, _) => named(true).map(escape).chain(by_last_label(&sources, &denied)).collect(),
+    };
+    if choices.is_empty() { none() } else { with_name(trust_domain, &choices.join("|")) }
+}
+
+/// Matches the callers that a wildcard or the default policy allows. A name is in the default
+/// namespace unless it has a first part, a dot and a valid namespace.
+fn by_last_label(sources: &Sources<bool>, denied: &[&str]) -> Vec<String> {
+    let mut first_parts =
+        BTreeMap::from_iter(sources.namespaces.keys().map(|it| (it.as_str(), vec![""])));
+    let (mut without_dot, mut after_dot) = (Vec::new(), Vec::new());
+    for &name in denied {
+        match name.rsplit_once('.') {
+            None => without_dot.push(name),
+            Some(("", label)) => after_dot.push(label),
+            Some((first, label)) => {
+                first_parts.entry(label).or_insert_with(|| vec![""]).push(first)
+            }
         }
     }
+    let (mut choices, allows_default) = (Vec::new(), sources.admits_namespace(DEFAULT));
+    for (label, excluded) in &mut first_parts {
+        if sources.admits_namespace(if is_namespace_name(label) { label } else { DEFAULT }) {
+            excluded.sort_unstable();
+            choices.push(format!(r"(?:{})\.{}", Text::Any.except(excluded), escape(label)));
+        }
+    }
+    let other_labels = match (sources.others, allows_default) {
+        (true, true) => Text::Label,
+        (true, false) => Text::Namespace,
+        (false, true) => Text::OtherLabel,
+        (false, false) => return choices,
+    };
+    choices.push(format!(
+        r"[^/]+\.(?:{})",
+        other_labels.except(&Vec::from_iter(first_parts.into_keys()))
+    ));
+    if allows_default {
+        choices.extend([
+            Text::Label.except(&without_dot),
+            format!(r"\.(?:{})", Text::Label.except(&after_dot)),
+        ]);
+    }
+    choices
 }
 
 fn with_name(trust_domain: &str, name_pattern: &str) -> StringMatcher {
-    let trust_domain = regex_syntax::escape(trust_domain);
+    let trust_domain = escape(trust_domain);
     matcher::regex(&format!("spiffe://{trust_domain}/ns/default/dc/[^/]+/svc/(?i:{name_pattern})"))
-}
-
-/// Returns a pattern for all texts but the sorted ASCII `names`, because RE2 has no negation. The
-/// length of a service name bounds the recursion.
-fn all_except(names: &[&str]) -> String {
-    let longer: Vec<&str> = names.iter().copied().filter(|name| !name.is_empty()).collect();
-    let (mut first_characters, mut choices) = (String::new(), Vec::new());
-    for same_start in longer.chunk_by(|a, b| a[..1] == b[..1]) {
-        let first = regex_syntax::escape(&same_start[0][..1]);
-        let rests: Vec<&str> = same_start.iter().map(|name| &name[1..]).collect();
-        choices.push(format!("{first}(?:{})", all_except(&rests)));
-        first_characters.push_str(&first);
-    }
-    choices.push(format!("[^/{first_characters}][!-~]*"));
-    if longer.len() == names.len() {
-        choices.push(String::new());
-    }
-    choices.join("|")
 }
 
 #[cfg(test)]
 mod tests {
+    use lictor_api::namespace::Pattern;
     use proptest::{
         bool::ANY as ANY_FLAG,
         prelude::{prop, prop_assert_eq, proptest},
@@ -95,13 +96,13 @@ mod tests {
     proptest! {
         #[test]
         fn pattern_accepts_exactly_the_allowed_callers(
-            rules in prop::collection::vec(("[abB.-]{0,2}a|\\*", ANY_FLAG), 0..6),
+            rules in prop::collection::vec(("[abB._-]{0,2}a|\\*|\\*\\.(a|B|a-a|default)|a\\.[a_-]{0,2}", ANY_FLAG), 0..6),
             default_allow in ANY_FLAG,
-            callers in prop::collection::vec("[abA.-]{0,3}[ab]", 16),
+            callers in prop::collection::vec("[abA._-]{0,3}[ab]|a\\.([ab_-]{0,3}|default|a{62,65})", 48),
         ) {
             let pattern = allowed(&policy(&rules, default_allow), "td.consul");
             for caller in callers {
-                let applies = |source: &str| source == "*" || source.eq_ignore_ascii_case(&caller);
+                let applies = |source: &str| Pattern::parse(source).matches(&caller);
                 let rule = rules.iter().find(|(source, _)| applies(source));
                 let id = format!("spiffe://td.consul/ns/default/dc/dc2/svc/{caller}");
                 prop_assert_eq!(matches(&pattern, &id), rule.map_or(default_allow, |it| it.1), "{}", id);

@@ -2,18 +2,20 @@
 
 use std::collections::HashMap;
 
-use envoy_types::pb::{
-    envoy::{
-        config::rbac::v3::{
-            Permission, Policy, Principal, Rbac, permission,
-            principal::{Identifier, Set},
-        },
-        extensions::filters::http::rbac::v3 as filter,
+use envoy_types::pb::envoy::{
+    config::rbac::v3::{
+        Permission, Policy, Principal, Rbac, SourcedMetadata, permission,
+        principal::{Identifier, Set},
     },
-    google::protobuf::Any,
+    extensions::filters::http::rbac::v3 as filter,
+    r#type::matcher::v3::{
+        ListMatcher, MetadataMatcher, ValueMatcher, list_matcher,
+        metadata_matcher::{PathSegment, path_segment::Segment},
+        value_matcher::MatchPattern,
+    },
 };
 
-use crate::message::pack;
+use crate::request::Features;
 
 #[derive(Clone)]
 pub(super) enum Condition {
@@ -67,20 +69,47 @@ impl Condition {
         }
     }
 
-    /// Returns the settings of a filter that denies all other requests.
-    pub(super) fn into_filter(self) -> Any {
-        let policies = match self {
-            Self::Constant(true) => return pack(filter::Rbac::default()),
-            Self::Constant(false) => HashMap::new(),
-            Self::Test(test) => {
-                let permissions = vec![Permission { rule: Some(permission::Rule::Any(true)) }];
-                let principals = vec![principal(*test)];
-                let policy = Policy { permissions, principals, ..Policy::default() };
-                HashMap::from([("intentions".to_owned(), policy)])
-            }
+    /// Tests a value that an earlier filter has recorded.
+    pub(super) fn metadata<'a>(
+        features: Features,
+        namespace: &str,
+        path: impl IntoIterator<Item = &'a str>,
+        value: MatchPattern,
+    ) -> Self {
+        let path =
+            path.into_iter().map(|key| PathSegment { segment: Some(Segment::Key(key.to_owned())) });
+        let matcher = MetadataMatcher {
+            filter: namespace.to_owned(),
+            path: path.collect(),
+            value: Some(ValueMatcher { match_pattern: Some(value) }),
+            invert: false,
         };
-        let rules = Some(Rbac { policies, ..Rbac::default() });
-        pack(filter::Rbac { rules, ..filter::Rbac::default() })
+        if !features.sourced_metadata {
+            #[expect(deprecated, reason = "older versions of Envoy have only this field")]
+            return Identifier::Metadata(matcher).into();
+        }
+        Identifier::SourcedMetadata(SourcedMetadata {
+            metadata_matcher: Some(matcher),
+            ..<_>::default()
+        })
+        .into()
+    }
+
+    /// Returns the settings of a filter that denies all other requests.
+    pub(super) fn into_settings(self) -> filter::Rbac {
+        let rules = (!matches!(self, Self::Constant(true))).then(|| self.into_rules());
+        filter::Rbac { rules, ..filter::Rbac::default() }
+    }
+
+    pub(super) fn into_rules(self) -> Rbac {
+        let test = match self {
+            Self::Constant(false) => return Rbac::default(),
+            Self::Constant(true) => Identifier::Any(true),
+            Self::Test(test) => *test,
+        };
+        let permissions = vec![Permission { rule: Some(permission::Rule::Any(true)) }];
+        let policy = Policy { permissions, principals: vec![principal(test)], ..Policy::default() };
+        Rbac { policies: HashMap::from([("intentions".to_owned(), policy)]), ..Rbac::default() }
     }
 
     fn combine(
@@ -101,6 +130,14 @@ impl Condition {
             _ => set(Set { ids: tests.into_iter().map(principal).collect() }).into(),
         }
     }
+}
+
+/// Matches a list with an item that matches `pattern`.
+pub(super) fn any_item(pattern: MatchPattern) -> MatchPattern {
+    let item = Box::new(ValueMatcher { match_pattern: Some(pattern) });
+    MatchPattern::ListMatch(Box::new(ListMatcher {
+        match_pattern: Some(list_matcher::MatchPattern::OneOf(item)),
+    }))
 }
 
 fn principal(identifier: Identifier) -> Principal {

@@ -38,13 +38,11 @@ use crate::{
     listener::network_filter,
     matcher,
     message::{duration, header, http_uri, number, pack, socket_address},
-    request::EnvoyVersion,
+    request::Features,
     resource::Group,
 };
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The first version that can connect to the application after the check.
-const DELAYS_CONNECTIONS: EnvoyVersion = EnvoyVersion { major: 1, minor: 37, patch: 0 };
 /// Maximum size of the client's data that waits for the connection to the application.
 const EARLY_DATA_BYTES: u32 = 64 << 10;
 
@@ -59,7 +57,7 @@ pub(super) struct ConnectionChecks {
 impl ConnectionChecks {
     pub(super) fn translate(
         services: &[v1::ExternalAuthorization],
-        version: Option<EnvoyVersion>,
+        features: Features,
         group: &mut Group,
     ) -> Self {
         let mut checks = Self::default();
@@ -77,12 +75,10 @@ impl ConnectionChecks {
             };
             checks.filters.push(network_filter("ext_authz", pack(filter)));
         }
-        if !checks.filters.is_empty() && version.is_none_or(|it| it < DELAYS_CONNECTIONS) {
-            group.report(format!(
-                "all connections are denied: builtin/ext-authz on a TCP service needs Envoy \
-                 {DELAYS_CONNECTIONS} or later"
-            ));
-            checks.denies_all = true;
+        if !checks.filters.is_empty() && !features.delayed_connections {
+            let text = "all connections are denied: builtin/ext-authz on a TCP service needs Envoy 1.37 or later";
+            group.report(text.to_owned());
+            return Self { filters: Vec::new(), denies_all: true };
         }
         checks
     }

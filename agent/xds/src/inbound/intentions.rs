@@ -1,174 +1,122 @@
-//! Translates the intentions of an HTTP service into a condition for Envoy's RBAC filter.
+//! Translates the intentions of an HTTP service into Envoy's RBAC filter.
 //!
 //! INVARIANT: where Envoy cannot match exactly the requests that a permission means, an allowing
 //! permission matches fewer, and a restricting one matches more.
 
-use envoy_types::pb::envoy::{
-    config::rbac::v3::principal::{Authenticated, Identifier},
-    r#type::matcher::v3::{PathMatcher, StringMatcher, path_matcher, string_matcher::MatchPattern},
+use envoy_types::pb::{
+    envoy::{
+        config::rbac::v3::principal::{Authenticated, Identifier},
+        extensions::filters::http::rbac::v3::Rbac,
+        r#type::matcher::v3::{StringMatcher, string_matcher::MatchPattern},
+    },
+    google::protobuf::Any,
 };
-use lictor_api::mesh::v1::{self, text_match::Comparison};
+use lictor_api::{
+    mesh::v1::{self, text_match::Comparison},
+    namespace::DEFAULT,
+};
 use lictor_mesh::proxy::{Policy, Rule};
-use lictor_rules::{Permissions, TextMatcher};
+use lictor_rules::Permissions;
 
 use super::{
-    callers::Sources,
     condition::{Condition, Step},
     jwt,
+    matches::{Bound, Matches},
+    name_pattern::any_namespace,
+    sources::Sources,
 };
-use crate::{
-    matcher,
-    path_pattern::{HIDDEN_DOT_SEGMENT, Literal, ambiguous_for},
-    resource::Group,
-};
+use crate::{expression::Expression, matcher, message::pack, resource::Group};
 
-/// The side to which a translated condition may err.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Bound {
-    AtMost,
-    AtLeast,
+/// The requests of one source.
+#[derive(Clone)]
+struct Access {
+    is_allowed: Condition,
+    /// Meaningful only for an allowed request.
+    needs_token: Condition,
 }
 
-struct Translation {
-    /// False if the mesh has turned off path normalization, and with it these checks.
-    checks_readings: bool,
-}
-
-pub(super) fn translate(policy: &Policy, checks_readings: bool, group: &mut Group) -> Condition {
-    let Sources { named, others } = Sources::of(policy);
-    let translation = Translation { checks_readings };
-    let mut allowed = Vec::with_capacity(named.len() + 1);
-    for (name, rule) in &named {
-        allowed.push(Condition::all([is_caller(name), translation.rule(rule, group)]));
+/// The filter's shadow rules match the requests that need a token.
+pub(super) fn translate(policy: &Policy, matches: Matches, group: &mut Group) -> Any {
+    let sources = Sources::of(policy, |rule| translate_rule(rule, matches, group));
+    let mut filter = for_callers(&sources, |it| &it.is_allowed).into_settings();
+    if !policy.jwt_providers.is_empty() {
+        filter = Rbac {
+            shadow_rules: Some(for_callers(&sources, |it| &it.needs_token).into_rules()),
+            ..filter
+        };
     }
-    let is_named = Condition::any(named.keys().map(|name| is_caller(name)));
-    let others = others
-        .map_or(Condition::Constant(policy.default_allow), |rule| translation.rule(rule, group));
-    allowed.push(Condition::all([is_named.negated(), others]));
-    Condition::any(allowed)
+    pack(filter)
+}
+
+fn for_callers(sources: &Sources<Access>, select: fn(&Access) -> &Condition) -> Condition {
+    let named = sources.named.iter().map(|(name, it)| (is_caller(name), it));
+    let namespaces = sources.namespaces.iter().map(|(name, it)| (is_in_namespace(name), it));
+    let levels = [Vec::from_iter(namespaces), Vec::from_iter(named)];
+    levels.into_iter().fold(select(&sources.others).clone(), |broader, level| {
+        let is_listed = Condition::any(level.iter().map(|(caller, _)| caller.clone()));
+        let listed =
+            level.into_iter().map(|(caller, it)| Condition::all([caller, select(it).clone()]));
+        Condition::any(listed.chain([Condition::all([is_listed.negated(), broader])]))
+    })
+}
+
+fn is_caller(service: &str) -> Condition {
+    let match_pattern = Some(MatchPattern::Suffix(format!("/svc/{service}")));
+    identity(StringMatcher { match_pattern, ignore_case: true })
+}
+
+fn is_in_namespace(namespace: &str) -> Condition {
+    let is_qualified =
+        |pattern: &str| identity(matcher::regex(&format!(r"(?i).*/svc/[^/]+\.(?:{pattern})")));
+    let is_plain = (namespace == DEFAULT).then(|| is_qualified(&any_namespace()).negated());
+    Condition::any(is_plain.into_iter().chain([is_qualified(namespace)]))
 }
 
 /// The TLS handshake has checked the rest of the SPIFFE ID.
-fn is_caller(service: &str) -> Condition {
-    let match_pattern = Some(MatchPattern::Suffix(format!("/svc/{service}")));
-    let principal_name = Some(StringMatcher { match_pattern, ignore_case: true });
-    Identifier::Authenticated(Authenticated { principal_name }).into()
+fn identity(end: StringMatcher) -> Condition {
+    Identifier::Authenticated(Authenticated { principal_name: Some(end) }).into()
 }
 
-impl Translation {
-    fn rule(&self, rule: &Rule, group: &mut Group) -> Condition {
-        let Some(http) = &rule.http else { return Condition::Constant(rule.allow) };
-        if let Err(reason) = check_support(http) {
-            let source = &rule.source;
-            group.report(format!("all requests from {source:?} are denied: {reason}"));
-            return Condition::Constant(false);
+fn translate_rule(rule: &Rule, matches: Matches, group: &mut Group) -> Access {
+    let never = || Condition::Constant(false);
+    let Some(http) = &rule.http else {
+        return Access { is_allowed: Condition::Constant(rule.allow), needs_token: never() };
+    };
+    if let Err(reason) = check_support(http) {
+        group.report(format!("all requests from {:?} are denied: {reason}", rule.source));
+        return Access { is_allowed: never(), needs_token: never() };
+    }
+    let has_token = |requirement| jwt::has_token(requirement, matches.features);
+    let last_token = http.permissions.iter().rposition(|it| it.allow && it.jwt.is_some());
+    let (mut steps, mut token_steps) = (Vec::new(), Vec::new());
+    for (position, permission) in http.permissions.iter().enumerate() {
+        let requests = |bound| matches.translate(permission.r#match.as_ref(), bound);
+        if !permission.allow {
+            steps.push(Step { allows: never(), blocks: requests(Bound::AtLeast) });
+            continue;
         }
-        let mut steps: Vec<Step> = http.permissions.iter().map(|it| self.permission(it)).collect();
-        let never = Condition::Constant(false);
-        steps.push(Step { allows: Condition::Constant(http.otherwise_allow), blocks: never });
-        Condition::all([
-            self.is_unreadable(http).negated(),
-            jwt::has_token(http.jwt.as_ref()),
+        // All readings of a request must need the same token.
+        let selects_token = Some(position) <= last_token;
+        let (certain, token) = (requests(Bound::AtMost), permission.jwt.as_ref());
+        token_steps.extend(selects_token.then(|| match token {
+            Some(_) => Step { allows: certain.clone(), blocks: never() },
+            None => Step { allows: never(), blocks: certain.clone() },
+        }));
+        let blocks = if selects_token { requests(Bound::AtLeast) } else { never() };
+        steps.push(Step { allows: Condition::all([certain, has_token(token)]), blocks });
+    }
+    steps.push(Step { allows: Condition::Constant(http.otherwise_allow), blocks: never() });
+    let is_readable = matches.is_unreadable(http).negated();
+    Access {
+        is_allowed: Condition::all([
+            is_readable,
+            has_token(http.jwt.as_ref()),
             Condition::first_match(&steps),
-        ])
-    }
-
-    fn permission(&self, permission: &v1::Permission) -> Step {
-        let matches = |bound| self.matches(permission.r#match.as_ref(), bound);
-        let never = Condition::Constant(false);
-        match (permission.allow, &permission.jwt) {
-            (false, _) => Step { allows: never, blocks: matches(Bound::AtLeast) },
-            (true, None) => Step { allows: matches(Bound::AtMost), blocks: never },
-            (true, Some(token)) => Step {
-                allows: Condition::all([matches(Bound::AtMost), jwt::has_token(Some(token))]),
-                blocks: matches(Bound::AtLeast),
-            },
-        }
-    }
-
-    /// Holds for a request whose meaning for the application is unknown.
-    fn is_unreadable(&self, intention: &v1::HttpIntention) -> Condition {
-        let rules = || intention.permissions.iter().filter_map(|it| it.r#match.as_ref());
-        let names = |rule: &v1::HttpMatch, name| rule.headers.iter().any(|it| it.name == name);
-        let uses_method = rules().any(|it| !it.methods.is_empty() || names(it, ":method"));
-        let uses_path = rules().any(|rule| {
-            let is_selective = |it| !Literal::of(it).is_some_and(Literal::matches_every_path);
-            rule.path.as_ref().is_some_and(is_selective) || names(rule, ":path")
-        });
-        let lower_case = matcher::header(":method", Some(matcher::regex(".*[a-z].*")));
-        let method = uses_method.then(|| Identifier::Header(lower_case).into());
-        let path = (uses_path && self.checks_readings).then(|| path_matches(HIDDEN_DOT_SEGMENT));
-        Condition::any(method.into_iter().chain(path))
-    }
-
-    fn matches(&self, rule: Option<&v1::HttpMatch>, bound: Bound) -> Condition {
-        let Some(rule) = rule else { return Condition::Constant(true) };
-        let methods = matcher::methods(rule).map(|it| Identifier::Header(it).into());
-        let path = rule.path.as_ref().map(|path| self.path(path, bound));
-        let headers = rule.headers.iter().map(|header| self.header(header, bound));
-        Condition::all(methods.into_iter().chain(path).chain(headers))
-    }
-
-    fn path(&self, rule: &v1::TextMatch, bound: Bound) -> Condition {
-        match Literal::of(rule) {
-            Some(literal) if literal.matches_every_path() => Condition::Constant(true),
-            Some(literal) if bound == Bound::AtLeast && self.checks_readings => {
-                path_matches(&literal.readings())
-            }
-            Some(literal) if !literal.has_one_spelling() => path_matches(&literal.spellings()),
-            Some(_) => url_path(matcher::text(rule)),
-            None => self.with_ambiguous_paths(url_path(matcher::text(rule)), rule, bound),
-        }
-    }
-
-    /// An expression cannot be rewritten for other readings, so ambiguous paths count as a whole.
-    fn with_ambiguous_paths(
-        &self,
-        as_written: Condition,
-        rule: &v1::TextMatch,
-        bound: Bound,
-    ) -> Condition {
-        let source = match &rule.comparison {
-            Some(Comparison::Regex(source)) => source.as_str(),
-            _ => "",
-        };
-        let Some(ambiguous) = ambiguous_for(source).filter(|_| self.checks_readings) else {
-            return as_written;
-        };
-        let is_ambiguous = path_matches(&ambiguous);
-        if bound == Bound::AtMost {
-            return Condition::all([as_written, is_ambiguous.negated()]);
-        }
-        let start = TextMatcher::compile(rule).map(|it| it.literal_prefix().to_vec());
-        let start = String::from_utf8(start.unwrap_or_default()).unwrap_or_default();
-        // The rule's start could end inside an escape, or continue in the query.
-        let text = start.split(['%', '?']).next().unwrap_or_default();
-        let has_start =
-            path_matches(&Literal { text, is_prefix: true, ignore_case: true }.readings());
-        Condition::any([as_written, Condition::all([is_ambiguous, has_start])])
-    }
-
-    fn header(&self, rule: &v1::FieldMatch, bound: Bound) -> Condition {
-        let as_written = Condition::from(Identifier::Header(matcher::header_condition(rule)));
-        let Some(value) = &rule.value else { return as_written };
-        let condition = match &value.comparison {
-            // RE2 matches no invalid UTF-8, so a client could add a byte to evade `.*admin.*`.
-            Some(Comparison::Regex(_)) => {
-                let mut invalid = matcher::header(&rule.name, Some(matcher::regex("(?s).*")));
-                invalid.invert_match = true;
-                let is_invalid = Condition::from(Identifier::Header(invalid));
-                match bound {
-                    Bound::AtLeast => Condition::any([as_written, is_invalid]),
-                    Bound::AtMost => Condition::all([as_written, is_invalid.negated()]),
-                }
-            }
-            _ => as_written,
-        };
-        match (rule.name.eq_ignore_ascii_case(":path"), rule.invert) {
-            (true, false) => self.with_ambiguous_paths(condition, value, bound),
-            (true, true) => self.with_ambiguous_paths(condition, &v1::TextMatch::default(), bound),
-            (false, _) => condition,
-        }
+        ]),
+        needs_token: Condition::any([
+            Condition::Constant(http.jwt.is_some()),
+            Condition::first_match(&token_steps),
+        ]),
     }
 }
 
@@ -176,17 +124,19 @@ impl Translation {
 /// The reason why the permissions cannot be translated.
 fn check_support(intention: &v1::HttpIntention) -> Result<(), String> {
     Permissions::compile(intention).map_err(|error| error.to_string())?;
-    let mut rules = intention.permissions.iter().filter_map(|it| it.r#match.as_ref());
-    match rules.any(|rule| !rule.query_parameters.is_empty()) {
-        true => Err("Envoy's permissions cannot match query parameters".to_owned()),
-        false => Ok(()),
+    for rule in intention.permissions.iter().filter_map(|it| it.r#match.as_ref()) {
+        if !rule.query_parameters.is_empty() {
+            return Err("Envoy's permissions cannot match query parameters".to_owned());
+        }
+        for text in rule.path.iter().chain(rule.headers.iter().filter_map(|it| it.value.as_ref())) {
+            if let Some(Comparison::Regex(source)) = &text.comparison
+                && Expression::parse(source).and_then(|it| it.as_written()).is_none()
+            {
+                return Err(format!(
+                    "Envoy cannot run the expression {source:?}: use RE2's syntax, and smaller counts"
+                ));
+            }
+        }
     }
-}
-
-fn path_matches(regex: &str) -> Condition {
-    url_path(matcher::regex(regex))
-}
-
-fn url_path(path: StringMatcher) -> Condition {
-    Identifier::UrlPath(PathMatcher { rule: Some(path_matcher::Rule::Path(path)) }).into()
+    Ok(())
 }

@@ -1,7 +1,8 @@
 //! Translates JWT providers and requirements.
 //!
 //! The JWT filter rejects nothing. It records the claims of each valid token, and the RBAC filter
-//! then requires them. Without the JWT filter, all requests that need a token are denied.
+//! then requires them. Without the JWT filter, all requests that need a token are denied. The
+//! [scripts](super::scripts) find the tokens beforehand, and remove them afterwards.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -10,7 +11,6 @@ use envoy_types::pb::{
         config::{
             cluster::v3::Cluster,
             core::v3::{BackoffStrategy, RetryPolicy, data_source::Specifier},
-            rbac::v3::{SourcedMetadata, principal::Identifier},
         },
         extensions::filters::http::jwt_authn::v3::{
             JwksAsyncFetch, JwtAuthentication, JwtCacheConfig, JwtHeader, JwtProvider,
@@ -18,24 +18,22 @@ use envoy_types::pb::{
             RequirementRule, jwt_provider::JwksSourceSpecifier, jwt_requirement::RequiresType,
             requirement_rule::RequirementType,
         },
-        r#type::matcher::v3::{
-            ListMatcher, MetadataMatcher, ValueMatcher, list_matcher,
-            metadata_matcher::{PathSegment, path_segment::Segment},
-            value_matcher::MatchPattern,
-        },
+        r#type::matcher::v3::value_matcher::MatchPattern,
     },
     google::protobuf::{Any, Empty},
 };
 use http::Uri;
-use lictor_api::mesh::v1::{
-    self, Protocol, jwt_location::Location, jwt_provider::Keys, remote_key_set::TrustedCa,
-};
+use lictor_api::mesh::v1::{self, Protocol, jwt_provider::Keys, remote_key_set::TrustedCa};
 use prost::Message as _;
 
-use super::condition::Condition;
+use super::{
+    condition::{Condition, any_item},
+    scripts::token_header,
+};
 use crate::{
     cluster, matcher,
     message::{data, http_uri, millis, number, pack, socket_address},
+    request::Features,
     resource::Group,
     routes::all_requests,
     tls,
@@ -47,19 +45,44 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The root certificates on Debian, Ubuntu, Alpine and in Envoy's image. Envoy has no default, and
 /// verifies nothing without a file.
 const SYSTEM_ROOTS: &str = "/etc/ssl/certs/ca-certificates.crt";
+/// Up to this number of providers, every combination of rejected ones has a fallback.
+const MAX_COMBINED_PROVIDERS: usize = 5;
+/// Bounds the size of the fallbacks, which is quadratic.
+const MAX_ISOLATED_PROVIDERS: usize = 32;
 
-/// Returns the settings of the JWT filter, or `None` without a usable provider. Adds the clusters of
-/// remote key sets to `group`.
-pub(super) fn translate_providers(providers: &[v1::JwtProvider], group: &mut Group) -> Option<Any> {
+/// Returns the settings of a JWT filter, and then its fallbacks with fewer and fewer providers.
+/// Envoy rejects the whole filter for one unusable key set. Adds the clusters of remote key sets to
+/// `group`.
+pub(super) fn translate_providers(providers: &[&v1::JwtProvider], group: &mut Group) -> Vec<Any> {
+    let mut usable = Vec::new();
+    for provider in providers {
+        match translate_keys(provider, group) {
+            Some(keys) => usable.push(translate_provider(provider, keys)),
+            None => group.report(format!(
+                "the jwt-provider {:?} accepts no token: its URI is invalid",
+                provider.name
+            )),
+        }
+    }
+    let mut omissions: Vec<u64> = match usable.len() {
+        count @ ..=MAX_COMBINED_PROVIDERS => (0..1 << count).collect(),
+        count => (0..count.min(MAX_ISOLATED_PROVIDERS)).map(|it| 1 << it).chain([0]).collect(),
+    };
+    omissions.sort_by_key(|it| it.count_ones());
+    let without = |omitted: u64| {
+        let kept =
+            (0..).zip(&usable).filter(|(position, _)| omitted.unbounded_shr(*position) & 1 == 0);
+        filter(kept.map(|(_, provider)| provider))
+    };
+    omissions.into_iter().filter_map(without).collect()
+}
+
+fn filter<'a>(providers: impl Iterator<Item = &'a JwtProvider>) -> Option<Any> {
     let (mut encoded, mut requirements) = (Vec::new(), Vec::new());
     for provider in providers {
-        let name = provider.name.clone();
-        let Some(keys) = translate_keys(provider, group) else {
-            group.report(format!("the jwt-provider {name:?} accepts no token: its URI is invalid"));
-            continue;
-        };
+        let name = provider.payload_in_metadata.clone();
         // Each provider is a message of its own, because a map would encode in random order.
-        let providers = HashMap::from([(name.clone(), translate_provider(provider, keys))]);
+        let providers = HashMap::from([(name.clone(), provider.clone())]);
         encoded.extend(JwtAuthentication { providers, ..Default::default() }.encode_to_vec());
         let choices =
             [RequiresType::ProviderName(name), RequiresType::AllowMissingOrFailed(Empty {})];
@@ -78,31 +101,21 @@ pub(super) fn translate_providers(providers: &[v1::JwtProvider], group: &mut Gro
 }
 
 /// Holds if the request has a valid token that meets `requirement`, or if there is no requirement.
-pub(super) fn has_token(requirement: Option<&v1::JwtRequirement>) -> Condition {
+pub(super) fn has_token(requirement: Option<&v1::JwtRequirement>, features: Features) -> Condition {
     let Some(requirement) = requirement else { return Condition::Constant(true) };
     Condition::any(requirement.providers.iter().map(|provider| {
-        let is_valid = claim_matches(&provider.name, &[], MatchPattern::PresentMatch(true));
+        let claim_matches = |path: &[String], value| {
+            let keys = [&provider.name].into_iter().chain(path).map(String::as_str);
+            Condition::metadata(features, CLAIMS_NAMESPACE, keys, value)
+        };
         let claims = provider.claims.iter().map(|claim| {
             let text = MatchPattern::StringMatch(matcher::exact(&claim.value));
-            let item = Box::new(ValueMatcher { match_pattern: Some(text.clone()) });
-            let list = ListMatcher { match_pattern: Some(list_matcher::MatchPattern::OneOf(item)) };
-            let forms = [text, MatchPattern::ListMatch(Box::new(list))];
-            Condition::any(forms.map(|value| claim_matches(&provider.name, &claim.path, value)))
+            Condition::any(
+                [text.clone(), any_item(text)].map(|value| claim_matches(&claim.path, value)),
+            )
         });
-        Condition::all(claims.chain([is_valid]))
+        Condition::all(claims.chain([claim_matches(&[], MatchPattern::PresentMatch(true))]))
     }))
-}
-
-fn claim_matches(provider: &str, path: &[String], value: MatchPattern) -> Condition {
-    let keys = std::iter::once(provider).chain(path.iter().map(String::as_str));
-    let path = keys.map(|key| PathSegment { segment: Some(Segment::Key(key.to_owned())) });
-    let metadata_matcher = Some(MetadataMatcher {
-        filter: CLAIMS_NAMESPACE.to_owned(),
-        path: path.collect(),
-        value: Some(ValueMatcher { match_pattern: Some(value) }),
-        invert: false,
-    });
-    Identifier::SourcedMetadata(SourcedMetadata { metadata_matcher, ..Default::default() }).into()
 }
 
 fn requirement(requires_type: RequiresType) -> JwtRequirement {
@@ -111,30 +124,18 @@ fn requirement(requires_type: RequiresType) -> JwtRequirement {
 
 fn translate_provider(provider: &v1::JwtProvider, keys: JwksSourceSpecifier) -> JwtProvider {
     let cache = JwtCacheConfig { jwt_cache_size: provider.cache_size, ..Default::default() };
-    let mut translated = JwtProvider {
+    JwtProvider {
         issuer: provider.issuer.clone(),
         audiences: provider.audiences.clone(),
         jwks_source_specifier: Some(keys),
-        forward: provider.locations.iter().any(|location| location.forward),
-        forward_payload_header: provider.payload_header.clone(),
-        pad_forward_payload_header: provider.pad_payload_header,
+        from_headers: vec![JwtHeader { name: token_header(provider), value_prefix: String::new() }],
+        forward: true,
         payload_in_metadata: provider.name.clone(),
         // Zero would select Envoy's default of a minute.
         clock_skew_seconds: provider.clock_skew_seconds.max(1),
         jwt_cache_config: Some(cache),
         ..JwtProvider::default()
-    };
-    for v1::JwtLocation { location, value_prefix, .. } in provider.locations.clone() {
-        match location {
-            Some(Location::Header(name)) => {
-                translated.from_headers.push(JwtHeader { name, value_prefix });
-            }
-            Some(Location::QueryParameter(name)) => translated.from_params.push(name),
-            Some(Location::Cookie(name)) => translated.from_cookies.push(name),
-            None => {}
-        }
     }
-    translated
 }
 
 fn translate_keys(provider: &v1::JwtProvider, group: &mut Group) -> Option<JwksSourceSpecifier> {
@@ -166,10 +167,8 @@ fn translate_keys(provider: &v1::JwtProvider, group: &mut Group) -> Option<JwksS
             or_default(remote.request_timeout_ms),
         ),
         cache_duration: millis(remote.cache_duration_ms).filter(|_| remote.cache_duration_ms > 0),
-        // The listener must not wait for the download.
-        async_fetch: remote
-            .prefetch
-            .then(|| JwksAsyncFetch { fast_listener: true, ..Default::default() }),
+        // Only then does Envoy keep its keys while downloads fail. The listener must not wait.
+        async_fetch: Some(JwksAsyncFetch { fast_listener: true, ..Default::default() }),
         retry_policy: (remote.max_retries > 0).then_some(retries),
     }))
 }

@@ -1,4 +1,4 @@
-//! Translates the public listener's handling of HTTP requests: its filters, routes and rate limits.
+//! Translates the public listener's handling of HTTP requests: its settings, routes and rate limits.
 
 use std::{collections::HashMap, net::Ipv4Addr, time::Duration};
 
@@ -6,23 +6,19 @@ use envoy_types::pb::{
     envoy::{
         config::{
             core::v3::{
-                ExtensionConfigSource, HttpProtocolOptions, RuntimeFractionalPercent,
-                TypedExtensionConfig, http_protocol_options::HeadersWithUnderscoresAction,
+                HttpProtocolOptions, RuntimeFractionalPercent,
+                http_protocol_options::HeadersWithUnderscoresAction,
             },
             route::v3::{Route, RouteConfiguration},
         },
         extensions::filters::{
-            http::{
-                ext_authz::v3::ExtAuthz, jwt_authn::v3::JwtAuthentication,
-                local_ratelimit::v3::LocalRateLimit, rbac::v3::Rbac,
-            },
+            http::local_ratelimit::v3::LocalRateLimit,
             network::http_connection_manager::v3::{
                 HttpConnectionManager, HttpFilter,
                 http_connection_manager::{
                     ForwardClientCertDetails, InternalAddressConfig, PathWithEscapedSlashesAction,
                     SetCurrentClientCertDetails,
                 },
-                http_filter::ConfigType,
             },
         },
         r#type::v3::{FractionalPercent, TokenBucket},
@@ -31,56 +27,16 @@ use envoy_types::pb::{
 };
 use lictor_api::mesh::v1::{self, EscapedSlashes, Protocol, UnderscoreHeaders};
 use lictor_mesh::proxy::ProxyConfig;
-use prost::{Message as _, Name as _};
 
-use super::{
-    APPLICATION_CLUSTER, PUBLIC_LISTENER, condition::Condition, external_authorization, intentions,
-    jwt,
-};
+use super::{APPLICATION_CLUSTER, PUBLIC_LISTENER, filters};
 use crate::{
-    listener::{Settings, http_filter, named_routes},
-    message::{duration, flag, from_stream, number, pack, single_address},
-    resource::{Content, Group, Kind, Resource},
+    listener::{Settings, grpc_metrics, http_filter, named_routes},
+    message::{duration, flag, number, pack, single_address},
+    resource::{Kind, Resource},
     routes,
 };
 
-const JWT_FILTER: &str = "jwt-providers";
-const INTENTIONS_FILTER: &str = "intentions";
 const RATE_LIMIT_FILTER: &str = "envoy.filters.http.local_ratelimit";
-/// `proxy-defaults` and `service-defaults` can each add one service without a new listener.
-const MIN_AUTHORIZATION_FILTERS: usize = 2;
-
-/// Adds the filters that authorize requests to `group`, and returns their names in order.
-pub(super) fn translate_filters(config: &ProxyConfig, group: &mut Group) -> Vec<String> {
-    let (policy, handling) = (&config.policy, &config.request_handling);
-    let http = handling.inbound_http.as_ref();
-    let mut names = Vec::new();
-    let mut add = |group: &mut Group, name: String, filter: Option<Any>, allows_without: bool| {
-        let encode = |config: Any| {
-            TypedExtensionConfig { name: name.clone(), typed_config: Some(config) }.encode_to_vec()
-        };
-        let replacement = Condition::Constant(allows_without).into_filter();
-        let fallbacks = vec![Some(Content::new(encode(replacement.clone())))];
-        let resource =
-            Resource::new(Kind::HttpFilter, &name, encode(filter.unwrap_or(replacement)));
-        group.add(Resource { fallbacks, ..resource });
-        names.push(name);
-    };
-    let providers = http.and_then(|_| jwt::translate_providers(&policy.jwt_providers, group));
-    add(group, JWT_FILTER.to_owned(), providers, true);
-    let keeps_raw_path = http.and_then(|it| it.normalization).is_some_and(|it| it.keep_raw_path);
-    let allowed = intentions::translate(policy, !keeps_raw_path, group);
-    add(group, INTENTIONS_FILTER.to_owned(), Some(allowed.into_filter()), false);
-    let services = &handling.external_authorization;
-    for position in 0..services.len().max(MIN_AUTHORIZATION_FILTERS) {
-        let service = services.get(position);
-        let filter =
-            http.and(service).and_then(|it| external_authorization::request_filter(it, group));
-        let is_optional = service.is_none_or(|it| it.allow_on_error);
-        add(group, format!("ext-authz-{}", position + 1), filter, is_optional);
-    }
-    names
-}
 
 /// Returns the resources that [`manager`] refers to.
 pub(super) fn dependents(filters: &[String]) -> Vec<(Kind, String)> {
@@ -94,11 +50,13 @@ pub(super) fn manager(
     idle_timeout: Duration,
     settings: &Settings,
 ) -> HttpConnectionManager {
-    let mut filters: Vec<HttpFilter> = filter_names.iter().map(|name| named_filter(name)).collect();
+    let mut filters: Vec<HttpFilter> =
+        filter_names.iter().map(|name| filters::reference(name)).collect();
     // Denied requests use up no limit, and limited ones reach no authorization service.
     let after_intentions =
-        filter_names.iter().take_while(|name| *name != INTENTIONS_FILTER).count() + 1;
+        filter_names.iter().take_while(|name| *name != filters::AFTER_INTENTIONS).count() + 1;
     filters.insert(after_intentions, http_filter(RATE_LIMIT_FILTER, pack(without_limit())));
+    filters.splice(..0, grpc_metrics(http.protocol()));
     let normalization = http.normalization.unwrap_or_default();
     let names_caller = !http.omit_client_certificate && http.protocol() != Protocol::Grpc;
     let client_certificate = match names_caller {
@@ -160,16 +118,6 @@ pub(super) fn translate_routes(config: &ProxyConfig, http: &v1::InboundHttp) -> 
         internal_only_headers: spellings.collect(),
         ..routes::configuration(PUBLIC_LISTENER, all.collect())
     })
-}
-
-fn named_filter(name: &str) -> HttpFilter {
-    let source = ExtensionConfigSource {
-        config_source: from_stream(),
-        type_urls: vec![Rbac::type_url(), JwtAuthentication::type_url(), ExtAuthz::type_url()],
-        ..ExtensionConfigSource::default()
-    };
-    let config_type = Some(ConfigType::ConfigDiscovery(source));
-    HttpFilter { name: name.to_owned(), config_type, ..HttpFilter::default() }
 }
 
 fn without_limit() -> LocalRateLimit {

@@ -13,7 +13,9 @@ use lictor_api::{
     names::prefix,
 };
 
+use super::listeners::is_version_of_consul;
 use crate::{
+    recording::original_version,
     request::Request,
     resource::{Content, Kind, Problem, Resource},
 };
@@ -30,6 +32,8 @@ pub(super) struct Channel {
     subscribed: BTreeSet<String>,
     /// The version of each resource that Envoy has. An empty version is unknown.
     versions: BTreeMap<String, String>,
+    /// The filters that Envoy has accepted on an earlier stream, until it accepts them on this one.
+    earlier_versions: BTreeMap<String, String>,
     suspects: BTreeSet<String>,
     rejected: BTreeMap<String, Rejected>,
     /// The nonce and the content of the response that Envoy has not acknowledged.
@@ -54,6 +58,8 @@ pub(super) struct Item {
     pub(super) resource: Arc<Resource>,
     /// 0 selects the resource's own content, and 1 its first fallback.
     choice: usize,
+    /// Whether Envoy may have seen these bytes last, but must apply them again.
+    pub(super) may_repeat: bool,
 }
 
 impl Batch {
@@ -98,7 +104,11 @@ impl Channel {
     }
 
     pub(super) fn name_bytes(&self) -> usize {
-        let versions = self.versions.iter().map(|(name, version)| name.len() + version.len());
+        let versions = self
+            .versions
+            .iter()
+            .chain(&self.earlier_versions)
+            .map(|(name, version)| name.len() + version.len());
         let names = self.subscribed.iter().map(String::len);
         names.chain(versions).map(|bytes| bytes + ENTRY_BYTES).sum()
     }
@@ -112,8 +122,16 @@ impl Channel {
         }
         let is_first = !std::mem::replace(&mut self.is_requested, true);
         if kind.is_wildcard() {
-            self.versions.extend(request.initial_versions.into_iter().filter(|_| is_first));
+            // Consul's clusters stay, because the requests on draining connections still use them.
+            let is_tracked = |version: &str| {
+                is_first && !(kind == Kind::Cluster && is_version_of_consul(version))
+            };
+            self.versions
+                .extend(request.initial_versions.into_iter().filter(|(_, it)| is_tracked(it)));
             return;
+        }
+        if is_first && kind == Kind::HttpFilter {
+            self.earlier_versions = request.initial_versions;
         }
         // The initial versions are ignored, because a warming cluster or listener needs a response
         // even if nothing has changed.
@@ -148,6 +166,10 @@ impl Channel {
         self.suspects.extend(self.rejected.keys().cloned());
     }
 
+    pub(super) fn reload(&mut self, name: &str) {
+        self.versions.get_mut(name).into_iter().for_each(String::clear);
+    }
+
     /// Returns the differences between `all` and what Envoy has.
     pub(super) fn changes(&self, kind: Kind, all: &BTreeMap<String, Arc<Resource>>) -> Batch {
         let mut batch = Batch::default();
@@ -162,7 +184,14 @@ impl Channel {
             }
             let rejected = self.rejected.get(name).filter(|_| !self.suspects.contains(name));
             let choice = rejected.map_or(0, |rejected| rejected.next_choice);
-            let item = Item { resource: resource.clone(), choice };
+            let may_repeat = resource.reads_files
+                || choice > 0
+                || self.suspects.contains(name)
+                || self
+                    .earlier_versions
+                    .get(name)
+                    .is_some_and(|it| original_version(it) != resource.content.version);
+            let item = Item { resource: resource.clone(), choice, may_repeat };
             match item.content() {
                 Some(content) if version != Some(&content.version) => batch.items.push(item),
                 None if choice <= resource.fallbacks.len() && version.is_some() => {
@@ -201,6 +230,7 @@ impl Channel {
         for item in &batch.items {
             let name = &item.resource.name;
             self.suspects.remove(name);
+            self.earlier_versions.remove(name);
             if item.choice == 0 {
                 self.rejected.remove(name);
             }
@@ -215,15 +245,18 @@ impl Channel {
             [item] if batch.removed.is_empty() => {
                 let resource = &item.resource;
                 self.suspects.remove(&resource.name);
-                // The fallback is sent again, so that Envoy does not skip the next retry as a
-                // repetition.
+                // The fallback is sent again, because it may read files too.
                 self.versions.entry(resource.name.clone()).and_modify(String::clear);
                 let rejected = self.rejected.entry(resource.name.clone()).or_insert(Rejected {
                     version: resource.content.version.clone(),
                     next_choice: 0,
                     problem: describe_rejection(resource, reason),
                 });
-                rejected.next_choice = rejected.next_choice.max(item.choice + 1);
+                rejected.next_choice = match resource.kind {
+                    // An earlier fallback may work by now.
+                    Kind::HttpFilter => item.choice + 1,
+                    _ => rejected.next_choice.max(item.choice + 1),
+                };
             }
             items => {
                 for name in items.iter().map(|item| &item.resource.name) {

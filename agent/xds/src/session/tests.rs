@@ -1,3 +1,4 @@
+use envoy_types::pb::envoy::config::listener::v3::Listener;
 use lictor_api::mesh::v1::ServiceSubset;
 use lictor_mesh::proxy::{Cluster, ProxyConfig};
 
@@ -8,6 +9,8 @@ use crate::{
 };
 
 const PUBLIC_LISTENER: &str = "public_listener:127.0.0.1:21000";
+const ALL_FILTERS: &str = "HttpFilter after-intentions before-intentions ext-authz-1 ext-authz-2 \
+                           intentions local-jwt-providers remote-jwt-providers";
 
 /// Subscribes and acknowledges as Envoy does.
 #[derive(Default)]
@@ -51,7 +54,10 @@ impl Envoy {
     }
 
     fn answer(&mut self, kind: Kind, response: &DeltaDiscoveryResponse) {
-        let is_invalid = response.resources.iter().any(|it| self.invalid.contains(&it.version));
+        let is_invalid = response
+            .resources
+            .iter()
+            .any(|it| self.invalid.iter().any(|start| it.version.starts_with(start)));
         let rejection = is_invalid.then(|| Rejection { message: "bad\nKEY".to_owned() });
         let response_nonce = response.nonce.clone();
         self.session.receive(Request { response_nonce, rejection, ..request(kind) }).unwrap();
@@ -99,6 +105,13 @@ impl Envoy {
         self.held.get(&(kind as usize, name.to_owned()))
     }
 
+    fn listener(&self, name: &str) -> Listener {
+        Listener::decode(
+            &*self.session.resources.as_ref().unwrap().of(Kind::Listener)[name].content.bytes,
+        )
+        .unwrap()
+    }
+
     fn problems(&self) -> Vec<&str> {
         self.session.problems().map(|it| it.message.as_str()).collect()
     }
@@ -112,10 +125,7 @@ fn listeners_wait_for_clusters_and_their_endpoints() {
         "Cluster api/api local_app",
         "Endpoints api/api",
         &format!("Listener api {PUBLIC_LISTENER}"),
-        "HttpFilter ext-authz-1",
-        "HttpFilter ext-authz-2",
-        "HttpFilter intentions",
-        "HttpFilter jwt-providers",
+        ALL_FILTERS,
         "Routes api public_listener",
     ];
     assert_eq!(envoy.settle(), expected);
@@ -137,7 +147,7 @@ fn intentions_do_not_wait_for_a_warming_cluster() {
     config.policy.default_allow = false;
     envoy.session.set_resources(with_api(&config, cluster("new", &[1])));
     assert_eq!(envoy.next().unwrap().0, Kind::Cluster);
-    assert_eq!(envoy.settle(), ["HttpFilter intentions"]);
+    assert_eq!(envoy.settle()[0], "HttpFilter intentions");
 }
 
 #[test]
@@ -193,10 +203,10 @@ fn rejected_listener_blocks_no_other_and_is_retried() {
     );
     assert_eq!(envoy.problems(), ["Envoy rejected the listener \"taken\": bad KEY"]);
     assert_eq!(envoy.session.problems().next().unwrap().upstream.as_deref(), Some("api"));
-    envoy.session.retry_rejected();
+    envoy.session.retry();
     assert_eq!(envoy.settle(), ["Listener taken"]);
     envoy.invalid.clear();
-    envoy.session.retry_rejected();
+    envoy.session.retry();
     envoy.settle();
     assert!(is_open(&envoy, "taken") && envoy.problems().is_empty());
 }
@@ -212,10 +222,10 @@ fn rejected_intentions_are_replaced_with_a_denial() {
     envoy.invalid.push(version(&changed));
     envoy.change(translate(&changed, &[]));
     assert_eq!(envoy.version_of(Kind::HttpFilter, "intentions"), Some(&version(&denying)));
-    envoy.session.retry_rejected();
+    envoy.session.retry();
     assert_eq!(envoy.settle(), ["HttpFilter intentions"; 2], "the retry, and the denial again");
     assert_eq!(envoy.problems().len(), 1);
-    assert_eq!(envoy.change(translate(&config(), &[])), ["HttpFilter intentions"]);
+    assert_eq!(envoy.change(translate(&config(), &[]))[0], "HttpFilter intentions");
     assert!(envoy.problems().is_empty());
 }
 
@@ -230,7 +240,8 @@ fn rejected_public_listener_loses_its_tracing_and_then_closes() {
         let mut envoy = Envoy::connected(translate(&config(), &[]));
         envoy.invalid.extend(invalid.into_iter().chain([&listener.content.version]).cloned());
         envoy.change(translate(&traced, &[]));
-        assert_eq!(envoy.version_of(Kind::Listener, PUBLIC_LISTENER), expected);
+        let version = envoy.version_of(Kind::Listener, PUBLIC_LISTENER);
+        assert_eq!(version.and_then(|it| it.split('/').next()), expected.map(String::as_str));
         assert_eq!(envoy.problems().len(), 1);
     }
 }
@@ -273,4 +284,70 @@ fn unknown_names_get_nothing_and_are_limited() {
     assert_eq!(envoy.settle(), [""; 0]);
     let subscribe = (0..9).map(|number| number.to_string().repeat(1 << 20)).collect();
     assert!(envoy.session.receive(Request { subscribe, ..request(Kind::Routes) }).is_err());
+}
+
+fn allowing(callers: &str) -> Resources {
+    let rules = Vec::from_iter(callers.chars().map(|it| (it.to_string(), true)));
+    translate(&ProxyConfig { policy: crate::fixtures::policy(&rules, false), ..config() }, &[])
+}
+
+#[test]
+fn public_listener_is_replaced_when_a_caller_loses_access_also_between_streams() {
+    let mut envoy = Envoy::connected(allowing("a"));
+    for (callers, reconnects, is_replaced) in [
+        ("ab", false, false),
+        ("ab", true, false),
+        ("a", false, true),
+        ("a", true, false),
+        ("ab", false, false),
+        ("a", true, true),
+    ] {
+        let before = envoy.listener(PUBLIC_LISTENER);
+        match reconnects {
+            true => envoy.reconnect(allowing(callers)),
+            false => envoy.session.set_resources(allowing(callers)),
+        }
+        envoy.settle();
+        assert_eq!(
+            envoy.listener(PUBLIC_LISTENER) != before,
+            is_replaced,
+            "{callers} {reconnects}"
+        );
+    }
+}
+
+#[test]
+fn listeners_of_consul_keep_their_names_and_sockets_on_all_streams() {
+    let (mut envoy, alias) = (Envoy::default(), "api?dc=dc2:127.0.0.1:9191");
+    for (kind, name) in
+        [(Kind::Listener, PUBLIC_LISTENER), (Kind::Listener, alias), (Kind::Cluster, "api.consul")]
+    {
+        envoy.held.insert((kind as usize, name.to_owned()), "5e".repeat(32));
+    }
+    for _ in 0..2 {
+        let api = upstream(cluster("api", &[1]));
+        envoy.reconnect(translate(&config(), &[("api:127.0.0.1:9191", api.clone()), ("new", api)]));
+        assert!(!envoy.settle().concat().contains(" -"), "nothing is removed");
+        let listeners = [PUBLIC_LISTENER, alias, "new"].map(|it| envoy.listener(it));
+        assert_eq!(listeners[1].name, alias);
+        assert_eq!(listeners.map(|it| it.enable_reuse_port.unwrap().value), [true, true, false]);
+    }
+}
+
+#[test]
+fn filter_that_an_earlier_stream_may_have_rejected_gets_new_bytes() {
+    let content = allowing("a").of(Kind::HttpFilter)["intentions"].content.clone();
+    for (version, is_same) in [(format!("?{}", content.version), true), ("older".to_owned(), false)]
+    {
+        let mut envoy = Envoy::default();
+        envoy.session.set_resources(allowing("a"));
+        let (subscribe, initial_versions) =
+            (vec!["intentions".to_owned()], [("intentions".to_owned(), version)].into());
+        envoy
+            .session
+            .receive(Request { subscribe, initial_versions, ..request(Kind::HttpFilter) })
+            .unwrap();
+        let sent = envoy.next().unwrap().1.resources.remove(0).resource.unwrap();
+        assert_eq!(sent.value == content.bytes, is_same);
+    }
 }

@@ -44,16 +44,29 @@ pub struct FrameFilter {
     /// The start of a frame whose inspection needs more bytes.
     held: Vec<u8>,
     repairs_requests: bool,
+    repairs_paths: bool,
     aliases: Option<Arc<PathAliases>>,
 }
 
 impl FrameFilter {
     pub fn for_server_frames() -> Self {
-        Self { passing: 0, held: Vec::new(), repairs_requests: false, aliases: None }
+        Self {
+            passing: 0,
+            held: Vec::new(),
+            repairs_requests: false,
+            repairs_paths: false,
+            aliases: None,
+        }
     }
 
-    pub fn for_client_frames(repairs_requests: bool) -> Self {
-        Self { passing: PREFACE_BYTES, held: Vec::new(), repairs_requests, aliases: None }
+    pub fn for_client_frames(repairs_paths: bool) -> Self {
+        Self {
+            passing: PREFACE_BYTES,
+            held: Vec::new(),
+            repairs_requests: true,
+            repairs_paths,
+            aliases: None,
+        }
     }
 
     /// The caller must resolve the path of each request.
@@ -101,7 +114,7 @@ impl FrameFilter {
                 DATA if length == 0 && flags == 0 && is_on_stream => Some(Vec::new()),
                 HEADERS if self.repairs_requests && length <= MAX_FRAME_BYTES => {
                     let Some(frame) = input.get(at..end) else { break };
-                    repair_request(frame, flags, self.aliases.as_deref())
+                    repair_request(frame, flags, self)
                 }
                 _ => None,
             };
@@ -122,7 +135,7 @@ impl FrameFilter {
 }
 
 /// Returns a HEADERS frame with a repaired authority and path, or `None` if it needs no repair.
-fn repair_request(frame: &[u8], flags: u8, aliases: Option<&PathAliases>) -> Option<Vec<u8>> {
+fn repair_request(frame: &[u8], flags: u8, filter: &FrameFilter) -> Option<Vec<u8>> {
     let (mut at, mut end) = (FRAME_HEADER_BYTES, frame.len());
     if flags & PADDED != 0 {
         end = end.checked_sub(usize::from(*frame.get(at)?))?;
@@ -134,7 +147,7 @@ fn repair_request(frame: &[u8], flags: u8, aliases: Option<&PathAliases>) -> Opt
     let mut block = HeaderBlock { bytes: &frame[..end], at };
     let (mut output, mut copied) = (Vec::new(), 0);
     for _ in 0..MAX_LEADING_FIELDS {
-        let Some(field) = block.repair_field(aliases) else { break };
+        let Some(field) = block.repair_field(filter) else { break };
         if let Some((range, value)) = field {
             output.extend_from_slice(&frame[copied..range.start]);
             append_string(&mut output, &value);
@@ -161,7 +174,7 @@ type Repair = (Range<usize>, Vec<u8>);
 
 impl<'a> HeaderBlock<'a> {
     /// Reads one field. Returns `None` if it is incomplete or invalid.
-    fn repair_field(&mut self, aliases: Option<&PathAliases>) -> Option<Option<Repair>> {
+    fn repair_field(&mut self, filter: &FrameFilter) -> Option<Option<Repair>> {
         let (is_added_to_table, index) = match self.bytes.get(self.at)? {
             0x80.. => return self.read_integer(7).map(|_| None),
             0x40.. => (true, self.read_integer(6)?),
@@ -174,10 +187,10 @@ impl<'a> HeaderBlock<'a> {
         let value = self.read_string()?;
         let repaired = match (index, literal_name.as_slice()) {
             (1, _) | (_, b":authority") => repair_authority(&decode_string(value)?),
-            (4 | 5, _) | (_, b":path") => {
+            (4 | 5, _) | (_, b":path") if filter.repairs_paths => {
                 let path = decode_string(value)?;
                 if is_added_to_table {
-                    aliases.and_then(|it| it.add(&path))
+                    filter.aliases.as_ref().and_then(|it| it.add(&path))
                 } else {
                     escape_target(&path)
                 }

@@ -40,7 +40,7 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
         let _buffers = OpenConnectionGuard::count();
         self.session.is_http2.store(true, SeqCst);
         let dispatcher = self.dispatcher();
-        // A calling sidecar has already repaired its requests.
+        // A calling sidecar has already repaired its paths. Envoy leaves the authority to this side.
         let is_first_hop = self.session.side == Side::Outbound;
         let aliases = is_first_hop.then(Arc::<PathAliases>::default);
         let filter = FrameFilter::for_client_frames(is_first_hop).with_aliases(aliases.clone());

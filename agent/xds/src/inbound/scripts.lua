@@ -1,0 +1,158 @@
+-- Finds and removes tokens as sidecar/src/authorization/jwt/location.rs does.
+-- luacheck: std luajit, globals Prepare Finish
+
+---@alias Location {header: string?, parameter: string?, cookie: string?, prefix: string, forward: boolean}
+---@alias Provider {name: string, token_header: string, claims_header: string, pads: boolean, locations: Location[]}
+
+local MAX_TOKENS = 4
+local NOT_ASCII = "[\128-\255]"
+
+---@return string[]
+local function values_of(headers, name)
+  local values = {}
+  for index = 1, headers:getNumValues(name) do
+    values[index] = headers:getAtIndex(name, index - 1)
+  end
+  return values
+end
+
+-- A single pattern would take quadratic time.
+local function trim(text, characters)
+  local kept = "[^" .. characters .. "]"
+  local first = text:find(kept)
+  return first and text:match("^.*" .. kept, first) or ""
+end
+
+local function parameters(headers)
+  return ((headers:get(":path") or ""):match("%?(.*)") or ""):gmatch("[^&]+")
+end
+
+---@param location Location
+---@param tokens string[] receives the tokens; "" stands for a malformed one
+local function find_tokens(headers, location, tokens)
+  if location.header then
+    for _, value in ipairs(values_of(headers, location.header)) do
+      local _, last = value:lower():find(location.prefix, 1, true)
+      if value:find(NOT_ASCII) then
+        tokens[#tokens + 1] = ""
+      elseif last then
+        tokens[#tokens + 1] = location.prefix == "" and value or value:match("[%w_.-]+", last + 1)
+      end
+      -- Envoy joins the values of some repeated headers, such as Authorization.
+      if last and last > 0 and value:lower():find(location.prefix, last + 1, true) and value:find(",") then
+        tokens[#tokens + 1] = ""
+      end
+    end
+  elseif location.parameter then
+    for pair in parameters(headers) do
+      local name, value = pair:match("^([^=]*)=?(.*)")
+      if name == location.parameter then
+        tokens[#tokens + 1] = value
+        break
+      end
+    end
+  else
+    for pair in table.concat(values_of(headers, "cookie"), ";"):gmatch("[^;]+") do
+      local name, value = pair:match("^([^=]*)=(.*)")
+      if name and trim(name, "%s") == location.cookie then
+        tokens[#tokens + 1] = trim(trim(value, "%s"), '"')
+      end
+    end
+  end
+  return tokens
+end
+
+-- The JWT filter records the claims of only one token, but the application may read any.
+---@param provider Provider
+---@return string?
+local function only_token(headers, provider)
+  local tokens = {}
+  for _, location in ipairs(provider.locations) do
+    find_tokens(headers, location, tokens)
+  end
+  for position, token in ipairs(tokens) do
+    if token ~= tokens[1] or position > MAX_TOKENS or not token:find("^[%w_.=-]+$") then
+      return nil
+    end
+  end
+  return tokens[1]
+end
+
+-- Applications that use CGI's names read "_" as "-".
+local function remove_spellings(headers, name)
+  local wanted, found = name:gsub("_", "-"), {}
+  for key in pairs(headers) do
+    found[#found + 1] = key:gsub("_", "-") == wanted and key or nil
+  end
+  for _, key in ipairs(found) do
+    headers:remove(key)
+  end
+end
+
+local function remove_parameter(headers, name)
+  local kept = {}
+  for pair in parameters(headers) do
+    local key = pair:match("^[^=]*")
+    local decoded = key:gsub("%%(%x%x)", function(digits) return string.char(tonumber(digits, 16)) end)
+    kept[#kept + 1] = key ~= name and decoded ~= name and pair or nil
+  end
+  local path = headers:get(":path"):match("^[^?]*")
+  headers:replace(":path", #kept == 0 and path or path .. "?" .. table.concat(kept, "&"))
+end
+
+---@param providers Provider[]
+---@param compared string[] the headers that permissions compare
+---@param namespace string
+function Prepare(providers, compared, namespace)
+  return function(request)
+    local headers = request:headers()
+    for _, provider in ipairs(providers) do
+      headers:remove(provider.token_header)
+      if provider.claims_header ~= "" then
+        remove_spellings(headers, provider.claims_header)
+      end
+      local token = only_token(headers, provider)
+      if token then
+        headers:add(provider.token_header, token)
+      end
+    end
+    for _, name in ipairs(compared) do
+      if headers:getNumValues(name) > 1 then
+        local values = values_of(headers, name)
+        local joined = table.concat(values, ",")
+        values[#values + 1] = joined
+        request:streamInfo():dynamicMetadata():set(namespace, name, joined:find(NOT_ASCII) and { true } or values)
+      end
+    end
+  end
+end
+
+---@param providers Provider[]
+function Finish(providers)
+  return function(request)
+    local headers, metadata = request:headers(), request:streamInfo():dynamicMetadata()
+    local needs_token = (metadata:get("envoy.filters.http.rbac") or {}).shadow_engine_result == "allowed"
+    local verified, claims = needs_token and metadata:get("envoy.filters.http.jwt_authn") or {}, {}
+    for _, provider in ipairs(providers) do
+      local token = verified[provider.name] and headers:get(provider.token_header)
+      headers:remove(provider.token_header)
+      for _, location in ipairs(token and provider.locations or {}) do
+        local is_present = #find_tokens(headers, location, {}) > 0
+        if is_present and location.parameter then
+          remove_parameter(headers, location.parameter)
+        elseif is_present and location.header and not location.forward then
+          headers:remove(location.header)
+        end
+      end
+      if token and provider.claims_header ~= "" then
+        local payload, earlier = token:match("%.([^.=]*)"), claims[provider.claims_header]
+        claims[provider.claims_header] = (earlier == nil or earlier == payload) and payload
+        headers:remove(provider.claims_header)
+        -- With two different tokens for one header, it is unknown which of them the rule needed.
+        if claims[provider.claims_header] then
+          headers:add(provider.claims_header, payload .. ("="):rep(provider.pads and -#payload % 4 or 0))
+        end
+      end
+    end
+  end
+end

@@ -1,0 +1,109 @@
+//! Lua filters for the checks that Envoy's other filters cannot express. Only services with header
+//! conditions or JWTs get them.
+//!
+//! INVARIANT: users' text enters a script only through [`quote`].
+
+use std::{collections::BTreeSet, fmt::Write as _};
+
+use envoy_types::pb::{
+    envoy::{config::core::v3::data_source::Specifier, extensions::filters::http::lua::v3::Lua},
+    google::protobuf::Any,
+};
+use lictor_api::mesh::v1::{self, jwt_location::Location};
+use lictor_mesh::proxy::Policy;
+use lictor_rules::stable_hash;
+
+use super::matches::is_repeatable;
+use crate::message::{data, pack};
+
+/// The metadata namespace with a list for each repeated header: its values and their joined text.
+/// `true` stands for a text outside ASCII.
+pub(super) const REPEATED_HEADERS: &str = "lictor.repeated_headers";
+const LIBRARY: &str = include_str!("scripts.lua");
+
+/// Returns the header that passes a token from the first script to the JWT filter.
+pub(super) fn token_header(provider: &v1::JwtProvider) -> String {
+    format!("x-lictor-jwt-{:016x}", stable_hash(provider.name.as_bytes(), 0))
+}
+
+/// Returns the filters that run before and after the intentions.
+pub(super) fn translate(policy: &Policy) -> [Option<Any>; 2] {
+    let permissions = policy.rules.iter().flat_map(|it| &it.http).flat_map(|it| &it.permissions);
+    let compared = permissions
+        .flat_map(|it| &it.r#match)
+        .flat_map(|it| &it.headers)
+        .filter(|it| is_repeatable(it));
+    let compared = BTreeSet::from_iter(compared.map(|it| quote(&it.name.to_ascii_lowercase())));
+    let (providers, has_providers) =
+        (table(policy.jwt_providers.iter().map(provider)), !policy.jwt_providers.is_empty());
+    let script = |handler: String| {
+        let source = format!("{LIBRARY}\nenvoy_on_request = {handler}\n");
+        pack(Lua {
+            default_source_code: Some(data(Specifier::InlineString(source))),
+            ..Lua::default()
+        })
+    };
+    [
+        (has_providers || !compared.is_empty()).then(|| {
+            script(format!(
+                "Prepare({providers}, {}, {})",
+                table(compared.into_iter()),
+                quote(REPEATED_HEADERS)
+            ))
+        }),
+        has_providers.then(|| script(format!("Finish({providers})"))),
+    ]
+}
+
+fn provider(provider: &v1::JwtProvider) -> String {
+    let defaults = [
+        (Location::Header("authorization".into()), "Bearer "),
+        (Location::QueryParameter("access_token".into()), ""),
+    ]
+    .map(|(location, prefix)| v1::JwtLocation {
+        location: Some(location),
+        value_prefix: prefix.into(),
+        forward: false,
+    });
+    let locations = if provider.locations.is_empty() { &defaults } else { &provider.locations[..] };
+    let locations = locations.iter().filter_map(|it| {
+        let (kind, name) = match it.location.as_ref()? {
+            Location::Header(name) => ("header", name.to_ascii_lowercase()),
+            Location::QueryParameter(name) => ("parameter", name.clone()),
+            Location::Cookie(name) => ("cookie", name.clone()),
+        };
+        let prefix = quote(&it.value_prefix.to_ascii_lowercase());
+        Some(format!("{{{kind} = {}, prefix = {prefix}, forward = {}}}", quote(&name), it.forward))
+    });
+    format!(
+        "{{name = {}, token_header = {}, claims_header = {}, pads = {}, locations = {}}}",
+        quote(&provider.name),
+        quote(&token_header(provider)),
+        quote(&provider.payload_header.to_ascii_lowercase()),
+        provider.pad_payload_header,
+        table(locations)
+    )
+}
+
+fn table(items: impl Iterator<Item = String>) -> String {
+    format!("{{{}}}", Vec::from_iter(items).join(", "))
+}
+
+fn quote(text: &str) -> String {
+    let mut quoted = "'".to_owned();
+    for byte in text.bytes() {
+        match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
+            true => quoted.push(byte.into()),
+            false => _ = write!(quoted, "\\{byte:03}"),
+        }
+    }
+    quoted + "'"
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn text_cannot_end_its_string() {
+        assert_eq!(super::quote("a'\\\n1é"), r"'a\039\092\0101\195\169'");
+    }
+}

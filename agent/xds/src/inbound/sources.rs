@@ -1,0 +1,97 @@
+//! Finds the intention that decides for each caller, without the catalog.
+
+use std::collections::BTreeMap;
+
+use lictor_api::{
+    names::ANY,
+    namespace::{Pattern, namespace_of},
+    spiffe::is_service_name,
+};
+use lictor_mesh::proxy::{Policy, Rule};
+use lictor_rules::stable_hash;
+
+/// The narrowest entry decides. All keys are in lower case.
+#[derive(Clone)]
+pub(crate) struct Sources<T> {
+    pub(super) named: BTreeMap<String, T>,
+    pub(super) namespaces: BTreeMap<String, T>,
+    pub(super) others: T,
+}
+
+impl<T> Sources<T> {
+    /// Omits each rule that a broader one precedes.
+    pub(super) fn of(policy: &Policy, mut translate: impl FnMut(&Rule) -> T) -> Self {
+        let (mut named, mut namespaces) = (BTreeMap::new(), BTreeMap::new());
+        for rule in &policy.rules {
+            let source = rule.source.to_ascii_lowercase();
+            let entry = match Pattern::parse(&source) {
+                Pattern::Any => return Self { named, namespaces, others: translate(rule) },
+                Pattern::Namespace(name) => namespaces.entry(name.to_owned()),
+                // No certificate has an invalid name.
+                Pattern::Service(name)
+                    if !is_service_name(name) || namespaces.contains_key(namespace_of(name)) =>
+                {
+                    continue;
+                }
+                Pattern::Service(name) => named.entry(name.to_owned()),
+            };
+            entry.or_insert_with(|| translate(rule));
+        }
+        let default =
+            Rule { source: ANY.to_owned(), allow: policy.default_allow, precedence: 0, http: None };
+        Self { named, namespaces, others: translate(&default) }
+    }
+}
+
+impl Sources<bool> {
+    pub(super) fn admits_namespace(&self, namespace: &str) -> bool {
+        *self.namespaces.get(namespace).unwrap_or(&self.others)
+    }
+
+    pub(super) fn admits(&self, name: &str) -> bool {
+        self.named.get(name).copied().unwrap_or_else(|| self.admits_namespace(namespace_of(name)))
+    }
+
+    /// Returns whether every caller of `earlier` is still admitted.
+    pub(crate) fn includes(&self, earlier: &Self) -> bool {
+        self.others >= earlier.others
+            && [self, earlier].iter().all(|sources| {
+                sources.named.keys().all(|it| self.admits(it) >= earlier.admits(it))
+                    && sources
+                        .namespaces
+                        .keys()
+                        .all(|it| self.admits_namespace(it) >= earlier.admits_namespace(it))
+            })
+    }
+
+    pub(crate) fn hash(&self) -> u64 {
+        stable_hash(
+            serde_json::json!([self.named, self.namespaces, self.others]).to_string().as_bytes(),
+            0,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::policy;
+
+    #[test]
+    fn only_a_lost_caller_ends_the_inclusion() {
+        let parse = |text: &str| {
+            let rules = text.split(' ').map(|it| (it[1..].to_owned(), it.starts_with('+')));
+            Sources::of(&policy(&Vec::from_iter(rules), false), |rule| rule.allow)
+        };
+        for (before, after, expected) in [
+            ("+a", "+a +b -c", true),
+            ("+a +b", "+a", false),
+            ("+a.prod", "+*.prod", true),
+            ("+*.prod", "+a.prod", false),
+            ("+*", "-*.prod +*", false),
+            ("+*.default", "-a +*", false),
+        ] {
+            assert_eq!(parse(after).includes(&parse(before)), expected, "{before}, {after}");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The key sets of JWT providers change and fail while Envoy runs.
+
+use std::{fs, time::Duration};
+
+use harness::{eventually, within};
+use lictor_api::envoy_settings::SUPPORTED_ENVOY_VERSIONS;
+use serde_json::json;
+
+use super::start_with_envoy_destination;
+use crate::rig::{
+    jwt::TokenIssuer,
+    mesh::{CALLER, Mesh},
+    nginx::start_nginx,
+    tls::ca_pem,
+};
+
+#[test]
+#[ignore = "needs nginx, pip3 and a download of Envoy"]
+fn each_provider_follows_only_its_own_keys() {
+    let pair = start_with_envoy_destination(Mesh::start("http"), SUPPORTED_ENVOY_VERSIONS[0]);
+    let (dir, [old, new]) = (pair.mesh.agent.dir(), [(); 2].map(|()| TokenIssuer::generate()));
+    let (key_server, [.., port]) = start_nginx(dir);
+    let file = dir.join("nginx/files/keys.json");
+    fs::write(&file, old.key_set().to_string()).unwrap();
+    let remote = |host: &str| {
+        let cluster = json!({ "TLSCertificates": { "TrustedCA": { "InlineString": ca_pem() } } });
+        json!({ "Remote": { "URI": format!("https://{host}:{port}/keys.json"), "CacheDuration": "6s", "JWKSCluster": cluster } })
+    };
+    let providers = [
+        ("file", json!({ "Local": { "Filename": file } })),
+        ("missing", json!({ "Local": { "Filename": dir.join("missing.json") } })),
+        ("remote", remote("localhost")),
+        ("misnamed", remote("127.0.0.1")),
+    ];
+    let permissions = providers.each_ref().map(|(name, keys)| {
+        pair.mesh.write_entry("jwt-provider", name, json!({ "JSONWebKeySet": keys }));
+        json!({ "Action": "allow", "HTTP": { "PathExact": format!("/{name}") }, "JWT": { "Providers": [{ "Name": name }] } })
+    });
+    pair.mesh.write_entry(
+        "service-intentions",
+        "api",
+        json!({ "Sources": [{ "Name": CALLER, "Permissions": permissions }] }),
+    );
+    // Each signature differs, so Envoy has not cached the token.
+    let accepting = |issuer: &TokenIssuer| {
+        let token = format!("authorization: Bearer {}", issuer.sign(&json!({})));
+        let names = providers.iter().map(|it| it.0);
+        Vec::from_iter(
+            names.filter(|name| pair.client.outcome(&format!("GET /{name}"), &[&token]) == "api-1"),
+        )
+    };
+    eventually("the first keys", || (accepting(&old) == ["file", "remote"]).then_some(()));
+
+    drop(key_server);
+    fs::write(&file, new.key_set().to_string()).unwrap();
+    // The file is read again only after the remote keys have expired.
+    within(Duration::from_secs(40), "the new keys", || (accepting(&new) == ["file"]).then_some(()));
+    assert_eq!(accepting(&old), ["remote"]);
+}
