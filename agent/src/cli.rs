@@ -34,6 +34,7 @@ static AGENT_COMMANDS: &[CommandEntry] = &[
     command_entry::<snapshot::inspect::InspectCommand>(),
     command_entry::<snapshot::restore::RestoreCommand>(),
     command_entry::<snapshot::save::SaveCommand>(),
+    command_entry::<snapshot::take_over::TakeOverCommand>(),
     command_entry::<tls_secret::CreateCommand>(),
     command_entry::<validate::ValidateCommand>(),
     command_entry::<watch::WatchCommand>(),

@@ -26,6 +26,7 @@ mod nomad;
 mod rig;
 mod routing;
 mod sidecar_status;
+mod takeover;
 mod template;
 mod template_inputs;
 mod template_vault;

@@ -115,6 +115,10 @@ pub const SECONDARY_RESTORE_LEVEL: u32 = 17;
 pub const ROOT_RENEWAL_LEVEL: u32 = 17;
 /// The feature level that adds the `Headers` of listeners, and CORS origins such as `https://*`.
 pub const EDGE_OPTIONS_LEVEL: u32 = 17;
+/// The feature level that adds health checks of type `session`.
+pub const SESSION_CHECKS_LEVEL: u32 = 17;
+/// The feature level from which routing entries keep a written `Namespace` or `Partition`.
+pub const WRITTEN_TENANCY_LEVEL: u32 = 17;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

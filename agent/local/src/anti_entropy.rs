@@ -492,6 +492,11 @@ pub async fn run(
         () = wait_for_node_view(&registrar, &store) => {}
         () = sleep(NODE_CATALOG_TIMEOUT) => {}
     }
+    if local.snapshot().checks().any(|it| it.is_result_unknown) {
+        local.modify_and_notify(|table| {
+            table.inherit_results(&store.snapshot().catalog, Instant::now())
+        });
+    }
     let (mut full_at, mut restored_at) = (Instant::now(), store.snapshot().restored_at());
     loop {
         let version = *changes.borrow_and_update();

@@ -50,6 +50,9 @@ pub(super) struct CheckState {
 struct SavedResults {
     format: u32,
     checks: BTreeMap<CheckId, CheckState>,
+    /// Consul saves only the results of TTL checks. The others are in the catalog.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_imported: bool,
 }
 
 /// The current time on the monotonic clock and on the wall clock. Deadlines are stored as
@@ -86,6 +89,9 @@ pub(super) fn restore(data_dir: &Path, table: &mut LocalRegistrations) {
     if contents.format != FORMAT_VERSION {
         return;
     }
+    if contents.is_imported {
+        table.mark_results_unknown();
+    }
     let now = ClockReading::read();
     for (id, state) in contents.checks {
         let left = state.expires.map(|at| Duration::from_millis(at.saturating_sub(now.wall)));
@@ -103,7 +109,7 @@ pub(super) fn save_imported(
     data_dir: &Path,
     checks: BTreeMap<CheckId, CheckState>,
 ) -> io::Result<()> {
-    let contents = SavedResults { format: FORMAT_VERSION, checks };
+    let contents = SavedResults { format: FORMAT_VERSION, checks, is_imported: true };
     write(&state_file_path(data_dir), &serde_json::to_vec(&contents)?)
 }
 
@@ -157,7 +163,7 @@ fn collect_results(table: &LocalRegistrations, now: ClockReading) -> SavedResult
         };
         (check.check_id.clone(), state)
     });
-    SavedResults { format: FORMAT_VERSION, checks: BTreeMap::from_iter(checks) }
+    SavedResults { format: FORMAT_VERSION, checks: BTreeMap::from_iter(checks), is_imported: false }
 }
 
 fn state_file_path(data_dir: &Path) -> PathBuf {

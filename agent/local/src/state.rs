@@ -78,6 +78,8 @@ pub struct LocalCheck {
     /// The latest registration or result whose catalog write is not postponed. `None` for
     /// maintenance mode entries.
     pub last_change: Option<Change>,
+    /// Whether the catalog's status applies, because only Consul has run this check.
+    pub is_result_unknown: bool,
 }
 
 /// A change of local state that must reach the catalog.

@@ -4,6 +4,7 @@ pub mod decode;
 pub mod inspect;
 pub mod restore;
 pub mod save;
+pub mod take_over;
 
 use std::{fs::File, path::Path};
 

@@ -101,6 +101,12 @@ pub struct HealthCheck {
 }
 
 impl HealthCheck {
+    /// Returns the name of the sessions that decide this check's status.
+    pub fn followed_session(&self) -> Option<&str> {
+        Some(self.definition.session_name.as_str())
+            .filter(|name| self.check_type == "session" && !name.is_empty())
+    }
+
     /// Returns whether two checks are equal, ignoring their Raft indexes.
     pub fn same_check(&self, other: &Self) -> bool {
         let strip = |check: &Self| Self { create_index: 0, modify_index: 0, ..check.clone() };
@@ -178,6 +184,9 @@ pub struct HealthCheckDefinition {
     /// For an alias check, the service instance whose health this check mirrors.
     #[serde(skip_serializing_if = "is_default")]
     pub alias_service: String,
+    /// A check of type `session` passes while its node has a session with this name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub session_name: String,
     /// The check becomes critical if it receives no update within this time.
     #[serde(rename = "TTL", skip_serializing_if = "is_default")]
     pub ttl: GoDuration,

@@ -26,6 +26,7 @@ mod permissions;
 mod routing;
 mod rules;
 mod service_intentions;
+mod tenancy;
 pub mod unapplied;
 
 pub use indexmap::IndexMap;
@@ -289,11 +290,20 @@ impl ConfigEntry {
     /// # Errors
     /// Returns the first problem found.
     pub fn read(document: Value) -> Result<Self, InvalidEntry> {
+        Self::read_with_tenancy(document).map(|entry| entry.without_tenancy().unwrap_or(entry))
+    }
+
+    /// Like [`Self::read`], but keeps `Namespace` and `Partition` in routing targets.
+    pub fn read_with_tenancy(document: Value) -> Result<Self, InvalidEntry> {
         let document = document::normalize(document)?;
         let meta = StringMap::decode(&document["Meta"]);
         rules::check_meta(&meta).map_err(InvalidEntry::Rule)?;
         match Self::decode(&document) {
-            Some(entry) => rules::check(&entry).map(|()| entry).map_err(InvalidEntry::Rule),
+            Some(entry) => {
+                rules::check(entry.without_tenancy().as_ref().unwrap_or(&entry))
+                    .map_err(InvalidEntry::Rule)?;
+                Ok(entry)
+            }
             // `decode` returns `None` only for intentions and unknown kinds, and `normalize` has
             // already rejected unknown kinds.
             None => IntentionsRequest::decode(&document).validate().map(Self::ServiceIntentions),

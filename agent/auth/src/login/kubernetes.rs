@@ -115,7 +115,9 @@ impl Settings {
         if !is_well_formed(config.token.expose()) {
             return Err(LoginError::Method("Config.ServiceAccountJWT is not a valid JWT".into()));
         }
-        let host = peer::url("Config.Host", &config.host).map_err(LoginError::Method)?;
+        let scheme = if config.host.contains("://") { "" } else { "https://" };
+        let host = peer::url("Config.Host", &format!("{scheme}{}", config.host))
+            .map_err(LoginError::Method)?;
         if host.scheme() != "https" {
             return Err(LoginError::Method(format!("Config.Host {host} must begin with https")));
         }

@@ -29,8 +29,8 @@ pub(super) fn build(source: &AclSource) -> Result<Acl, ConfigError> {
         return Err(ConfigError::invalid(
             "acl.default_policy",
             "is \"deny\" while acl.enabled is not true: no API request would be denied; set \
-             acl.enabled to true, or replace the policy with default_intention_policy = \"deny\", \
-             which keeps mesh calls denied",
+             acl.enabled to true, or replace the policy with default_intention_policy = \"deny\" on \
+             the servers, which keeps mesh calls denied",
         ));
     }
     for token in &source.initial_tokens {

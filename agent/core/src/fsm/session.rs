@@ -62,7 +62,7 @@ pub(super) fn apply(
 }
 
 /// Validates a new session. Its ID must be unused, its node must exist, and its health checks must
-/// exist and must not be critical.
+/// exist and must not be critical, unless the session makes them pass.
 fn validate_new_session(state: &State, session: &Session) -> Result<(), Rejection> {
     if session.id.is_empty() || state.sessions.get(&session.id).is_some() {
         return Err(Rejection::SessionId(session.id.clone()));
@@ -74,7 +74,8 @@ fn validate_new_session(state: &State, session: &Session) -> Result<(), Rejectio
         let Some(check) = state.catalog.check(&session.node, id) else {
             return Err(Rejection::MissingCheckRegistration(id.to_string()));
         };
-        if check.status == CheckStatus::Critical {
+        if check.status == CheckStatus::Critical && check.followed_session() != Some(&session.name)
+        {
             return Err(Rejection::CriticalCheck(id.to_string()));
         }
     }

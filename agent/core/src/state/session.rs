@@ -75,6 +75,15 @@ impl Sessions {
             .collect()
     }
 
+    /// Changes only a check of type `session`.
+    fn decide_status(&self, check: &mut HealthCheck) {
+        let Some(name) = check.followed_session() else { return };
+        (check.status, check.output) = match self.of_node(&check.node).any(|it| it.name == name) {
+            true => (CheckStatus::Passing, "The session exists".to_owned()),
+            false => (CheckStatus::Critical, "The session does not exist".to_owned()),
+        };
+    }
+
     /// Rebuilds the lookups of sessions by node and by health check after loading a snapshot.
     pub(super) fn reindex(&mut self) {
         for (id, session) in self.rows.clone() {
@@ -114,25 +123,57 @@ impl State {
         (session.create_index, session.modify_index) = (change.index, change.index);
         self.sessions.index_session(&id, &session);
         self.sessions.record_change(change, id.clone(), &session.node);
-        self.sessions.rows.insert(id, Arc::new(session));
+        let session = Arc::new(session);
+        self.sessions.rows.insert(id, session.clone());
+        self.update_session_checks(change, &session);
     }
 
     /// Destroys a session and returns whether it existed. The keys that the session locked are
     /// unlocked or deleted, and cannot be locked again until the lock-delay ends. The session's
     /// prepared queries are deleted.
     pub(crate) fn end_session(&mut self, change: &mut Change<'_>, id: &str) -> bool {
-        let Some((id, session)) = self.sessions.rows.remove_with_key(id) else { return false };
-        self.sessions.unindex_session(&id, &session);
-        let delete = session.behavior == SessionBehavior::Delete;
-        self.kv.release_locks(change, &id, delete, session.effective_lock_delay());
-        self.prepared_queries.delete_session_queries(change, &id);
-        self.sessions.record_change(change, id, &session.node);
-        true
+        let existed = self.sessions.get(id).is_some();
+        // Session checks can form a long chain of sessions, so this does not recurse.
+        let mut ending = vec![SessionId::from(id)];
+        while let Some(id) = ending.pop() {
+            let Some(session) = self.sessions.rows.remove(&id) else { continue };
+            self.sessions.unindex_session(&id, &session);
+            let delete = session.behavior == SessionBehavior::Delete;
+            self.kv.release_locks(change, &id, delete, session.effective_lock_delay());
+            self.prepared_queries.delete_session_queries(change, &id);
+            self.sessions.record_change(change, id, &session.node);
+            ending.extend(self.update_session_checks(change, &session));
+        }
+        existed
+    }
+
+    /// Updates the checks that follow a created or ended session. Returns the sessions that must end.
+    fn update_session_checks(
+        &mut self,
+        change: &mut Change<'_>,
+        session: &Session,
+    ) -> Vec<SessionId> {
+        let following = self
+            .catalog
+            .node_checks(&session.node)
+            .filter(|it| it.followed_session() == Some(&session.name));
+        let mut checks = Vec::from_iter(following.map(|it| HealthCheck::clone(it)));
+        if checks.is_empty() {
+            return Vec::new();
+        }
+        checks.iter_mut().for_each(|it| self.sessions.decide_status(it));
+        let critical = checks.iter().filter(|it| it.status == CheckStatus::Critical);
+        let invalid = critical
+            .flat_map(|it| self.sessions.sessions_using_check(&fold(&it.node), &it.check_id))
+            .collect();
+        self.catalog.upsert_checks(change, checks);
+        invalid
     }
 
     /// Inserts or updates health checks. If a check is critical, destroys the sessions that depend
     /// on it.
-    pub(crate) fn upsert_checks(&mut self, change: &mut Change<'_>, checks: Vec<HealthCheck>) {
+    pub(crate) fn upsert_checks(&mut self, change: &mut Change<'_>, mut checks: Vec<HealthCheck>) {
+        checks.iter_mut().for_each(|it| self.sessions.decide_status(it));
         let critical = checks.iter().filter(|check| check.status == CheckStatus::Critical);
         let critical = critical.map(|check| (fold(&check.node), check.check_id.clone()));
         let critical: Vec<_> = critical.collect();

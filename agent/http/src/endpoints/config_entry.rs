@@ -115,7 +115,12 @@ async fn authorize_destination(cx: &Context, entry: &ConfigEntry) -> Result<(), 
 pub(super) async fn put(cx: Context, request: Request) -> Result<Response, HttpError> {
     let syntax = |error: serde_json::Error| InvalidEntry::Document(error.to_string());
     let document = serde_json::from_slice(&request.body).map_err(syntax)?;
-    let mut entry = ConfigEntry::read(document)?;
+    let mut entry = match cx.agent.store.snapshot().cluster.feature_level {
+        lictor_core::feature_level::WRITTEN_TENANCY_LEVEL.. => {
+            ConfigEntry::read_with_tenancy(document)?
+        }
+        _ => ConfigEntry::read(document)?,
+    };
     validation::check_entry(&entry)?;
     authorize(&cx, entry.kind(), entry.name(), true)?;
     if let ConfigEntry::ServiceIntentions(entry) = &mut entry {

@@ -127,6 +127,7 @@ impl LocalRegistrations {
             ttl_deadline: is_ttl.then(|| now + definition.ttl.0),
             output_sync_at: None,
             last_change: Some(self.current_change(now)),
+            is_result_unknown: false,
         };
         self.removed_checks.remove(&id);
         self.set_check(&id, Some(local));
@@ -188,6 +189,7 @@ impl LocalRegistrations {
             ttl_deadline: None,
             output_sync_at: None,
             last_change: None,
+            is_result_unknown: false,
         };
         self.removed_checks.remove(&id);
         self.set_check(&id, Some(local));
@@ -251,6 +253,13 @@ impl LocalRegistrations {
         let (same_status, same_output) =
             (local.check.status == status, local.check.output == output);
         let first_output = local.check.output.is_empty();
+        // A local alias may only have mirrored an unknown result.
+        if local.is_result_unknown
+            && (local.definition.alias_service.is_empty()
+                || !local.definition.alias_node.is_empty())
+        {
+            self.change_check(id, |local| local.is_result_unknown = false);
+        }
         if same_status && same_output {
             return false;
         }
@@ -273,6 +282,31 @@ impl LocalRegistrations {
             };
         });
         true
+    }
+
+    pub(crate) fn mark_results_unknown(&mut self) {
+        let probes = self.checks().filter(|it| it.has_runner() && it.ttl_deadline.is_none());
+        for id in Vec::from_iter(probes.map(|it| it.check.check_id.clone())) {
+            self.change_check(&id, |local| local.is_result_unknown = true);
+        }
+    }
+
+    /// Takes the unknown results from the catalog, so that instances and sessions stay in service.
+    pub(crate) fn inherit_results(&mut self, catalog: &lictor_core::state::Catalog, now: Instant) {
+        let unknown = self.checks().filter(|it| it.is_result_unknown);
+        let known = unknown.filter_map(|it| {
+            Some((it.generation, catalog.check(&it.check.node, &it.check.check_id)?))
+        });
+        for (generation, known) in Vec::from_iter(known) {
+            self.set_status(
+                &known.check_id,
+                generation,
+                known.status,
+                &known.output,
+                now,
+                Duration::ZERO,
+            );
+        }
     }
 
     /// Restores a check's saved result, unless the check's kind has changed. A TTL check expires at

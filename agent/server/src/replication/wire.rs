@@ -8,6 +8,7 @@ use lictor_api::{
     types::{config_entry::ConfigEntry, replication::HeldBackEntry},
 };
 use lictor_core::{
+    feature_level::WRITTEN_TENANCY_LEVEL,
     msgpack,
     state::{ConfigEntries, State, config_entry::difference::EntryChange, replication::Position},
 };
@@ -18,11 +19,19 @@ pub fn encode(state: &State, sent: Option<&ConfigEntries>) -> v1::FollowResponse
     let (entries, empty) = (&state.config_entries, ConfigEntries::default());
     let changes = entries.changes_since(sent.unwrap_or(&empty)).map(|change| {
         let (kind, name) = change.kind_and_name();
+        let encode = |it: &EntryChange| {
+            rmp_serde::to_vec_named(it).expect("entries are text and numbers").into()
+        };
+        let plain = match &change {
+            EntryChange::Put(entry) => entry.without_tenancy().map(EntryChange::Put),
+            _ => None,
+        };
         v1::EntryChange {
             kind: kind.to_owned(),
             name: name.to_owned(),
             feature_level: entries.feature_level_of(kind, name),
-            change: rmp_serde::to_vec_named(&change).expect("entries are text and numbers").into(),
+            change: encode(plain.as_ref().unwrap_or(&change)),
+            change_with_tenancy: plain.map(|_| encode(&change)),
         }
     });
     v1::FollowResponse {
@@ -55,7 +64,8 @@ fn key(kind: &str, name: &str) -> (String, String) {
 
 /// Decodes a change, or records it as held back if the cluster at `level` cannot store it.
 fn decode(message: v1::EntryChange, level: u32, held_back: &mut HeldBack) -> Option<EntryChange> {
-    let v1::EntryChange { kind, name, feature_level, change } = message;
+    let v1::EntryChange { kind, name, feature_level, change, change_with_tenancy } = message;
+    let change = change_with_tenancy.filter(|_| level >= WRITTEN_TENANCY_LEVEL).unwrap_or(change);
     let decoded = (feature_level <= level).then(|| msgpack::from_slice(&change).ok()).flatten();
     if decoded.is_none() {
         let feature_level = feature_level.max(level + 1);
@@ -151,5 +161,30 @@ mod tests {
         assert_eq!(names(&update(state(&[])).unwrap()), (vec!["db"], vec![]));
         let unrelated = update(state(&[("newer", "db"), ("web", "kv")])).unwrap();
         assert_eq!(names(&unrelated), (vec!["kv"], vec!["db"]));
+    }
+
+    #[test]
+    fn older_secondary_gets_an_entry_without_its_tenancy() {
+        use lictor_core::fsm::{Command, ConfigEntryCommand, apply};
+        let written = serde_json::json!({"Kind": "service-resolver", "Name": "a", "Redirect": {"Service": "b", "Namespace": "default"}});
+        let entry =
+            lictor_api::types::config_entry::ConfigEntry::read_with_tenancy(written).unwrap();
+        let mut state = State::default();
+        state.cluster.feature_level = FEATURE_LEVEL;
+        apply(
+            &mut state,
+            1,
+            Command::ConfigEntry(Box::new(ConfigEntryCommand::Upsert { entry, expected: None })),
+            &mut <_>::default(),
+        );
+        for (level, has_tenancy) in
+            [(WRITTEN_TENANCY_LEVEL - 1, false), (WRITTEN_TENANCY_LEVEL, true)]
+        {
+            let change =
+                decode(encode(&state, None).changes.remove(0), level, &mut HeldBack::new());
+            assert!(
+                matches!(change, Some(EntryChange::Put(it)) if it.without_tenancy().is_some() == has_tenancy)
+            );
+        }
     }
 }

@@ -117,12 +117,12 @@ Examples:
 }
 
 /// Prints the warnings, and fails if one of them weakens security.
-fn report_import(import: &ImportReport) -> anyhow::Result<ExitCode> {
+pub(super) fn report_import(import: &ImportReport) -> anyhow::Result<ExitCode> {
     super::print_import_warnings(&import.warnings());
     ensure!(
         import.security_warnings().is_empty(),
         "Importing this data would weaken security. Change the marked records in Consul and save \
-         again, or accept the risk by passing -{ACCEPT_WEAKER_SECURITY} to the restore."
+         again, or accept the risk by passing -{ACCEPT_WEAKER_SECURITY} to the restore or takeover."
     );
     Ok(ExitCode::SUCCESS)
 }

@@ -1,9 +1,15 @@
 //! `lictor snapshot restore`.
 
-use std::{fs::File, io::Seek, path::PathBuf, process::ExitCode, time::Duration};
+use std::{
+    fs::File,
+    io::Seek,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
 
 use anyhow::Context;
-use lictor_api::client::Upload;
+use lictor_api::client::{Client, Upload};
 use lictor_cli::{Subcommand, api_flags::ApiFlags, output};
 use lictor_server::{
     archive,
@@ -48,31 +54,39 @@ Examples:
   lictor snapshot restore backup.snap";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
-        let opening = || format!("Error opening snapshot file {:?}", self.file);
-        let mut file = File::open(&self.file).with_context(opening)?;
-        archive::verify(&file)
-            .with_context(|| format!("Error reading snapshot file {:?}", self.file))?;
-        let length = file.metadata().with_context(opening)?.len();
-        file.rewind().with_context(opening)?;
-        let mut progress = output::Progress::new("Sent");
-        let upload = Upload::new(file, length, move |bytes| progress.add(bytes));
-        let client = self.api.client()?.with_timeout(RESTORE_TIMEOUT);
-        let query: &[(&str, &str)] =
-            if self.accept_weaker_security { &[(ACCEPT_WEAKER_SECURITY, "true")] } else { &[] };
-        let restored = client.upload("/v1/snapshot", query, upload).await;
-        let answer = restored.context("Error restoring snapshot")?;
-        // The body is empty if there is nothing to report.
-        if let Ok(response) = serde_json::from_slice::<RestoreResponse>(&answer.body) {
-            super::print_import_warnings(&response.warnings);
-            if let Some(warning) = response.replication_warning {
-                output::print_error_line(format!("Warning: {warning}"));
-            }
-            if !response.kept.is_empty() {
-                let kept = response.kept.join(", ");
-                output::print_line(format!("Kept the data of the primary datacenter: {kept}"));
-            }
-        }
+        upload(self.api.client()?, &self.file, self.accept_weaker_security).await?;
         output::print_line("Restored snapshot");
         Ok(ExitCode::SUCCESS)
     }
+}
+
+pub(super) async fn upload(
+    client: Client,
+    path: &Path,
+    accept_weaker_security: bool,
+) -> anyhow::Result<()> {
+    let opening = || format!("Error opening snapshot file {path:?}");
+    let mut file = File::open(path).with_context(opening)?;
+    archive::verify(&file).with_context(|| format!("Error reading snapshot file {path:?}"))?;
+    let length = file.metadata().with_context(opening)?.len();
+    file.rewind().with_context(opening)?;
+    let mut progress = output::Progress::new("Sent");
+    let upload = Upload::new(file, length, move |bytes| progress.add(bytes));
+    let client = client.with_timeout(RESTORE_TIMEOUT);
+    let query: &[(&str, &str)] =
+        if accept_weaker_security { &[(ACCEPT_WEAKER_SECURITY, "true")] } else { &[] };
+    let restored = client.upload("/v1/snapshot", query, upload).await;
+    let answer = restored.context("Error restoring snapshot")?;
+    // The body is empty if there is nothing to report.
+    if let Ok(response) = serde_json::from_slice::<RestoreResponse>(&answer.body) {
+        super::print_import_warnings(&response.warnings);
+        if let Some(warning) = response.replication_warning {
+            output::print_error_line(format!("Warning: {warning}"));
+        }
+        if !response.kept.is_empty() {
+            let kept = response.kept.join(", ");
+            output::print_line(format!("Kept the data of the primary datacenter: {kept}"));
+        }
+    }
+    Ok(())
 }

@@ -1,6 +1,10 @@
 //! `lictor snapshot save`.
 
-use std::{io::Write, path::PathBuf, process::ExitCode};
+use std::{
+    io::Write,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use anyhow::Context;
 use lictor_api::client::Client;
@@ -48,24 +52,12 @@ impl SaveCommand {
     async fn save(&self) -> anyhow::Result<ArchiveMetadata> {
         let client = self.api.client()?;
         let file = self.file(&client).await?;
-        let response = client.download("/v1/snapshot", &[]).await;
-        let mut response = response.context("Error saving snapshot")?;
-        let writing = || format!("Error writing snapshot file {file:?}");
-        let mut draft = ArchiveDraft::create(&file).with_context(writing)?;
-        let mut progress = output::Progress::new("Received");
         // Handle signals, so that an interrupted download does not leave the temporary file behind.
         let mut stop = ShutdownSignals::new()?;
-        loop {
-            let part = tokio::select! {
-                part = response.next() => part.context("Error saving snapshot")?,
-                () = stop.wait() => anyhow::bail!("Error saving snapshot: interrupted"),
-            };
-            let Some(part) = part else { break };
-            draft.write_all(&part).with_context(writing)?;
-            progress.add(part.len());
+        tokio::select! {
+            saved = download(&client, &file) => saved,
+            () = stop.wait() => anyhow::bail!("Error saving snapshot: interrupted"),
         }
-        drop(progress);
-        draft.verify_and_persist().with_context(writing)
     }
 
     /// Returns the path to write. COMPAT: the `-append-filename` values are appended in Consul's
@@ -100,6 +92,20 @@ impl SaveCommand {
         }
         Ok(self.file.with_file_name(name))
     }
+}
+
+pub(super) async fn download(client: &Client, file: &Path) -> anyhow::Result<ArchiveMetadata> {
+    let response = client.download("/v1/snapshot", &[]).await;
+    let mut response = response.context("Error saving snapshot")?;
+    let writing = || format!("Error writing snapshot file {file:?}");
+    let mut draft = ArchiveDraft::create(file).with_context(writing)?;
+    let mut progress = output::Progress::new("Received");
+    while let Some(part) = response.next().await.context("Error saving snapshot")? {
+        draft.write_all(&part).with_context(writing)?;
+        progress.add(part.len());
+    }
+    drop(progress);
+    draft.verify_and_persist().with_context(writing)
 }
 
 #[cfg(test)]

@@ -151,6 +151,13 @@ impl Reader {
         for (key, value) in block(path, value)? {
             match fields.iter().position(|field| same_key(field.name, &key)) {
                 _ if self.skips_nulls && value.is_null() => {}
+                // COMPAT: another namespace gets the same error everywhere.
+                Some(field)
+                    if matches!(fields[field].of, Type::OneOf(["default"], _))
+                        && !is_default_tenancy(&key, &value) =>
+                {
+                    self.note_unknown(path, &key);
+                }
                 // A second spelling of a key is rejected, because one value would be lost.
                 Some(field) if given[field].is_null() => given[field] = value,
                 Some(_) => self.note_unknown(path, &key),

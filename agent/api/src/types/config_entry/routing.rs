@@ -13,6 +13,7 @@ use super::{
     kinds::Type::{List, Lower, OneOf, Percentage, Upper},
     read_overrides,
     schema::Schema,
+    tenancy::TENANCY,
 };
 use crate::GoDuration;
 
@@ -93,6 +94,8 @@ records! {
         /// Empty for the router's own service.
         "Service" => service: String,
         "ServiceSubset" => service_subset: String,
+        "Namespace" => namespace: String = TENANCY,
+        "Partition" => partition: String = TENANCY,
         "PrefixRewrite" => prefix_rewrite: String,
         "NumRetries" => num_retries: u32,
         "RetryOnConnectFailure" => retry_on_connect_failure: bool,
@@ -109,6 +112,8 @@ records! {
         /// Empty for the splitter's own service.
         "Service" => service: String,
         "ServiceSubset" => service_subset: String,
+        "Namespace" => namespace: String = TENANCY,
+        "Partition" => partition: String = TENANCY,
         "RequestHeaders" => request_headers: Option<HeaderModifiers>,
         "ResponseHeaders" => response_headers: Option<HeaderModifiers>,
     }
@@ -126,6 +131,8 @@ records! {
     pub struct ResolverRedirect {
         "Service" => service: String,
         "ServiceSubset" => service_subset: String,
+        "Namespace" => namespace: String = TENANCY,
+        "Partition" => partition: String = TENANCY,
         "Datacenter" => datacenter: String,
         "Peer" => peer: String,
         "SamenessGroup" = SAMENESS_GROUP,
@@ -135,6 +142,7 @@ records! {
     pub struct ResolverFailover {
         "Service" => service: String,
         "ServiceSubset" => service_subset: String,
+        "Namespace" => namespace: String = TENANCY,
         "Datacenters" => datacenters: Vec<String>,
         /// Failover destinations, in order. Cannot be combined with `service`, `service_subset` or
         /// `datacenters`.
@@ -147,6 +155,8 @@ records! {
     pub struct FailoverTarget {
         "Service" => service: String,
         "ServiceSubset" => service_subset: String,
+        "Namespace" => namespace: String = TENANCY,
+        "Partition" => partition: String = TENANCY,
         "Datacenter" => datacenter: String,
         "Peer" => peer: String,
     }

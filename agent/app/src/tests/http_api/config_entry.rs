@@ -377,3 +377,30 @@ async fn discovery_chain_reflects_entries() {
     }
     agent.stop().await;
 }
+
+#[tokio::test]
+async fn settings_from_terraform_read_back() {
+    let agent = TestAgent::start().await;
+    let target = json!({"Service": "b", "Namespace": "default", "Partition": "default"});
+    let split = |group| json!({"Weight": 50, "Namespace": "default", "RequestHeaders": {"Set": {"x-group": group}}});
+    for (kind, name, key, value) in [
+        ("proxy-defaults", "global", "Config", json!({"protocol": "http"})),
+        ("service-router", "a", "Routes", json!([{"Destination": target}])),
+        ("service-splitter", "a", "Splits", json!([split("1"), split("2")])),
+        ("service-resolver", "c", "Redirect", target.clone()),
+    ] {
+        let written = agent
+            .send("PUT /v1/config", json!({"Kind": kind, "Name": name, key: value}).to_string())
+            .await;
+        assert_eq!(
+            agent.get(&format!("/v1/config/{kind}/{name}")).await.json()[key],
+            value,
+            "{}",
+            written.text()
+        );
+    }
+    let ca = json!({"Provider": "consul", "Config": {"RotationPeriod": "90h"}});
+    agent.send("PUT /v1/connect/ca/configuration", ca.to_string()).await;
+    assert_eq!(agent.get("/v1/connect/ca/configuration").await.json()["Config"], ca["Config"]);
+    agent.stop().await;
+}

@@ -347,10 +347,6 @@ async fn rejects_unsupported_ca_settings_by_name() {
             "PrivateKeyBits cannot be \"2048\": keys always have 256 bits",
         ),
         (json!({"CSRMaxConcurrent": 2}), "CSRMaxConcurrent cannot be \"2\": use CSRMaxPerSecond"),
-        (
-            json!({"RotationPeriod": "90h"}),
-            "RotationPeriod cannot be \"90h\": roots are rotated on request",
-        ),
     ] {
         let text = format!("invalid certificate authority configuration: {text}");
         assert_eq!(put(config).await, (500, text));

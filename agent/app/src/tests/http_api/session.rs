@@ -249,3 +249,27 @@ async fn enforces_configured_minimum_ttl() {
     create_session(&agent, r#"{"TTL":"0s"}"#).await;
     agent.stop().await;
 }
+
+#[tokio::test]
+async fn session_check_follows_its_sessions_and_ends_its_dependents() {
+    let agent = TestAgent::start().await;
+    let registration = r#"{"Node":"probe","Address":"10.0.0.9",
+        "Check":{"CheckID":"up","Type":"session","Status":"critical","Definition":{"SessionName":"pulse"}}}"#;
+    let register = || agent.check("PUT /v1/catalog/register", registration, 200, &[], "true");
+    let session =
+        |name: &str| json!({"Node": "probe", "Name": name, "NodeChecks": ["up"]}).to_string();
+    register().await;
+    assert_eq!(agent.send("PUT /v1/session/create", session("lock")).await.status, 500);
+    let ids = [
+        create_session(&agent, &session("pulse")).await,
+        create_session(&agent, &session("pulse")).await,
+    ];
+    create_session(&agent, &session("lock")).await;
+    register().await;
+    for (id, status, sessions) in [(&ids[0], "passing", 2), (&ids[1], "critical", 0)] {
+        agent.send(&format!("PUT /v1/session/destroy/{id}"), "").await;
+        assert_eq!(agent.get("/v1/health/node/probe").await.json()[0]["Status"], status);
+        assert_eq!(agent.get("/v1/session/list").await.json().as_array().unwrap().len(), sessions);
+    }
+    agent.stop().await;
+}

@@ -20,8 +20,8 @@ use lictor_api::{
 
 use super::Catalog;
 use crate::feature_level::{
-    CHECK_DEFINITION_LEVEL, NAMED_PORTS_LEVEL, TRANSPARENT_PROXY_LEVEL, UNIX_SOCKETS_LEVEL,
-    UPSTREAM_PEER_LEVEL,
+    CHECK_DEFINITION_LEVEL, NAMED_PORTS_LEVEL, SESSION_CHECKS_LEVEL, TRANSPARENT_PROXY_LEVEL,
+    UNIX_SOCKETS_LEVEL, UPSTREAM_PEER_LEVEL,
 };
 
 /// Returns a copy of a check definition without the fields that servers below
@@ -44,7 +44,9 @@ fn without_newer_fields(definition: &HealthCheckDefinition) -> HealthCheckDefini
 
 /// Returns the lowest feature level that stores every field set in `check`.
 pub(crate) fn check_feature_level(check: &HealthCheck) -> u32 {
-    if without_newer_fields(&check.definition) == check.definition {
+    if !check.definition.session_name.is_empty() {
+        SESSION_CHECKS_LEVEL
+    } else if without_newer_fields(&check.definition) == check.definition {
         0
     } else {
         CHECK_DEFINITION_LEVEL
@@ -73,8 +75,11 @@ impl Catalog {
     /// Clears the fields of service instances and health checks that servers at `feature_level`
     /// cannot store.
     pub(crate) fn clear_unsupported_fields(&mut self, feature_level: u32) {
-        if feature_level < CHECK_DEFINITION_LEVEL {
-            self.clear_unsupported_check_fields();
+        if feature_level < CHECK_DEFINITION_LEVEL
+            || feature_level < SESSION_CHECKS_LEVEL
+                && self.checks().any(|it| !it.definition.session_name.is_empty())
+        {
+            self.clear_unsupported_check_fields(feature_level);
         }
         // `UPSTREAM_PEER_LEVEL` is the highest level that adds a field to service instances.
         // Update this condition when a later level adds another field.
@@ -83,10 +88,13 @@ impl Catalog {
         }
     }
 
-    /// Drops the check fields that require [`CHECK_DEFINITION_LEVEL`].
-    fn clear_unsupported_check_fields(&mut self) {
+    fn clear_unsupported_check_fields(&mut self, feature_level: u32) {
         let checks = self.checks.iter().map(|(key, check)| {
-            let definition = without_newer_fields(&check.definition);
+            let mut definition =
+                HealthCheckDefinition { session_name: String::new(), ..check.definition.clone() };
+            if feature_level < CHECK_DEFINITION_LEVEL {
+                definition = without_newer_fields(&definition);
+            }
             (key.clone(), Arc::new(HealthCheck { definition, ..HealthCheck::clone(check) }))
         });
         self.checks = checks.collect();

@@ -65,9 +65,11 @@ impl ConfigEntries {
         })
     }
 
-    /// Returns the feature level that an entry needs, or 0 if it does not exist.
+    /// Returns the feature level that an entry needs without its tenancy, or 0 if it does not exist.
     pub fn feature_level_of(&self, kind: &str, name: &str) -> u32 {
-        self.get(kind, name).map_or(0, |entry| entry_feature_level(entry))
+        self.get(kind, name).map_or(0, |entry| {
+            entry_feature_level(entry.without_tenancy().as_ref().unwrap_or(entry))
+        })
     }
 
     pub(crate) fn apply_change(&mut self, change: &mut Change<'_>, entry_change: EntryChange) {

@@ -17,12 +17,13 @@ use super::{ConfigEntries, canonical::clear_written_form, config_entry_key};
 use crate::feature_level::{
     ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, EDGE_OPTIONS_LEVEL, GATEWAY_OPTIONS_LEVEL,
     INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL, QUALIFIED_NAMES_LEVEL, RATE_LIMITS_LEVEL,
-    REQUIRED_EXT_AUTHZ_LEVEL, WRITTEN_FORM_LEVEL,
+    REQUIRED_EXT_AUTHZ_LEVEL, WRITTEN_FORM_LEVEL, WRITTEN_TENANCY_LEVEL,
 };
 
 /// Returns the lowest feature level at which servers store and apply every field of the entry.
 pub(crate) fn entry_feature_level(entry: &ConfigEntry) -> u32 {
     match entry {
+        _ if entry.without_tenancy().is_some() => WRITTEN_TENANCY_LEVEL,
         ConfigEntry::ServiceIntentions(entry) => {
             let levels = entry.sources.iter().map(|it| intention_feature_level(it, &entry.name));
             levels.fold(if entry.jwt.is_some() { INTENTION_JWT_LEVEL } else { 0 }, u32::max)

@@ -81,6 +81,7 @@ fn debug_config(agent: &Agent, config: &RuntimeConfig) -> Value {
     };
     let advertise = |port| format!("tcp://{}", SocketAddr::new(config.advertise_addr, port));
     json!({
+        "ACLResolverSettings": { "ACLDefaultPolicy": if config.acl.default_allow { "allow" } else { "deny" } },
         "ACLsEnabled": config.acl.enabled,
         "AdvertiseAddrLAN": config.advertise_addr,
         "AdvertiseAddrWAN": config.advertise_addr_wan,
@@ -95,6 +96,7 @@ fn debug_config(agent: &Agent, config: &RuntimeConfig) -> Value {
         "DNSPort": listener_port(&listen.dns),
         "DataDir": config.data_dir,
         "Datacenter": config.datacenter,
+        "DefaultIntentionPolicy": if config.connect.default_allow { "allow" } else { "deny" },
         "DevMode": config.dev,
         "EnableDebug": config.enable_debug,
         "EnableLocalScriptChecks": config.enable_local_script_checks,

@@ -97,6 +97,7 @@ pub(crate) fn complete_service(service: &mut NodeService) -> Result<(), HttpErro
 /// Infers the type of a check from its definition.
 pub(crate) fn check_type(definition: &HealthCheckDefinition) -> &'static str {
     match definition {
+        check if !check.session_name.is_empty() => "session",
         check if !check.ttl.is_zero() => "ttl",
         check if !check.alias_node.is_empty() || !check.alias_service.is_empty() => "alias",
         check if check.interval.is_zero() => "",

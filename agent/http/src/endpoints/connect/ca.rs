@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use http::StatusCode;
+use lictor_api::types::config_entry::unapplied::WARNING_HEADER;
 use lictor_api::{
     query::QueryMeta,
     types::{
@@ -25,11 +26,10 @@ use crate::{RequestExt, ResponseExt};
 const BUILTIN_CA_PROVIDER: &str = "consul";
 /// Settings of Consul's built-in provider that cannot be changed here. Each entry has the name, the
 /// accepted values and the explanation for the error message.
-const FIXED_CA_SETTINGS: [(&str, &[&str], &str); 4] = [
+const FIXED_CA_SETTINGS: [(&str, &[&str], &str); 3] = [
     ("PrivateKeyType", &["", "ec"], "keys are always \"ec\""),
     ("PrivateKeyBits", &["", "0", "256"], "keys always have 256 bits"),
     ("CSRMaxConcurrent", &["", "0"], "use CSRMaxPerSecond"),
-    ("RotationPeriod", &["", "0", "0s"], "roots are rotated on request"),
 ];
 
 /// `GET /v1/connect/ca/roots`. `?pem=true` returns only the PEM certificates.
@@ -96,7 +96,7 @@ pub(crate) async fn configure(cx: Context, request: Request) -> Result<Response,
     let wanted: CaConfiguration = request.decode()?;
     let (authority, old) = super::initialized_ca(&cx).await?;
     check_unique_settings(&wanted.config)?;
-    let old_settings = shown_settings(&old.config)?;
+    let mut response = Response::empty(StatusCode::OK);
     let mut given = Map::from_iter(wanted.config.clone());
     let vault = take_vault_settings(&wanted.provider, &mut given, &old)?;
     let mut settings = Map::new();
@@ -107,8 +107,15 @@ pub(crate) async fn configure(cx: Context, request: Request) -> Result<Response,
             key = non_empty_string(value).or(key);
         } else if is("RootCert") {
             root = non_empty_string(value).or(root);
-        } else if is("RotationPeriod") && old_settings.get(&name) == Some(&value) {
-            // A snapshot of an old Consul has this setting, and clients write it back unchanged.
+        } else if is("RotationPeriod") {
+            // COMPAT: Consul ignores this key too, and Terraform's examples still set it.
+            let period: lictor_api::GoDuration =
+                wire::from_value_weakly(value).map_err(HttpError::Decode)?;
+            if !period.is_zero() {
+                let warning = "RotationPeriod has no effect: roots are rotated on request";
+                tracing::warn!("{warning}");
+                response = response.with_header(WARNING_HEADER, warning);
+            }
         } else if let Some(fixed) = FIXED_CA_SETTINGS.iter().find(|(known, ..)| is(known)) {
             check_fixed_setting(fixed, &value)?;
         } else if is("Vault") || is("Written") {
@@ -127,7 +134,7 @@ pub(crate) async fn configure(cx: Context, request: Request) -> Result<Response,
     let config = config.with_written(wanted.config);
     let force = wanted.force_without_cross_signing;
     authority.update_ca_config(config, key.as_deref(), root.as_deref(), force).await?;
-    Ok(Response::empty(StatusCode::OK))
+    Ok(response)
 }
 
 /// Rejects two spellings of one setting with different values. Only one would take effect, but the

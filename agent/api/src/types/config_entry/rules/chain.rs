@@ -61,7 +61,9 @@ pub(super) fn check_splitter(splitter: &ServiceSplitter) -> Checked {
         sum += split.weight.unwrap_or(0.0);
         let service = if split.service.is_empty() { &splitter.name } else { &split.service };
         let subset = &split.service_subset;
-        if !seen.insert((service, subset)) {
+        let headers =
+            serde_json::json!([split.request_headers, split.response_headers]).to_string();
+        if !seen.insert((service, subset, headers)) {
             return Err(format!(
                 "split destination occurs more than once: service={service:?}, subset={subset:?}, \
                  namespace=\"\", partition=\"\""
