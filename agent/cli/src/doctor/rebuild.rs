@@ -128,17 +128,7 @@ fn risk_finding(risk: &RebuildRisk) -> Finding {
         RebuildRisk::LostResources { datacenter } => {
             return secondary_finding("proxies may lack the denies of", datacenter);
         }
-        RebuildRisk::SilentSecondary { datacenter } => {
-            let text = format!(
-                "all proxies wait for datacenter {datacenter}: it does not respond, so the servers \
-                 cannot confirm that they have its custom resources"
-            );
-            let fix = format!(
-                "reconnect it; if the servers' data is current, you can instead run `lictor \
-                 force-leave -wan -prune NODE.{datacenter}` for each of its servers"
-            );
-            return Finding::new(Verdict::Broken, SUBJECT, text, fix);
-        }
+        RebuildRisk::SilentSecondary { datacenter } => return silence_finding(datacenter),
         RebuildRisk::UndeclaredSecondary { datacenter } => (
             format!(
                 "if the servers lose their data while {datacenter} is unreachable, proxies lose the \
@@ -150,19 +140,33 @@ fn risk_finding(risk: &RebuildRisk) -> Finding {
             format!("kubernetes_secondaries lists {datacenter}, which is no secondary with an operator"),
             "correct or remove that name; after a restart of all servers, proxies wait until it responds",
         ),
-        RebuildRisk::LostRevocations { until } => {
-            let text = format!(
-                "the servers' data came back without its security records; if that data is \
-                 outdated, deleted pods may have valid certificates until {until}"
-            );
-            let fix = "rotate the mesh root CA, and remove the old root; see docs/kubernetes/rebuild.md#lost-records";
-            return Finding::new(Verdict::Warning, "revocations", text, fix);
-        }
+        RebuildRisk::LostRevocations { until } => return revocations_finding(until),
         RebuildRisk::Unknown => {
             ("the servers report an unknown risk".to_owned(), "use the CLI of the servers' version")
         }
     };
     Finding::new(Verdict::Warning, SUBJECT, text, fix)
+}
+
+fn silence_finding(datacenter: &str) -> Finding {
+    let text = format!(
+        "all proxies wait for datacenter {datacenter}: it does not respond, so the servers \
+         cannot confirm that they have its custom resources"
+    );
+    let fix = format!(
+        "reconnect it; if the servers' data is current, you can instead run `lictor \
+         force-leave -wan -prune NODE.{datacenter}` for each of its servers"
+    );
+    Finding::new(Verdict::Broken, SUBJECT, text, fix)
+}
+
+fn revocations_finding(until: &str) -> Finding {
+    let text = format!(
+        "the servers' data came back without its security records; if that data is \
+         outdated, deleted pods may have valid certificates until {until}"
+    );
+    let fix = "rotate the mesh root CA, and remove the old root; see docs/kubernetes/rebuild.md#lost-records";
+    Finding::new(Verdict::Warning, "revocations", text, fix)
 }
 
 #[cfg(test)]

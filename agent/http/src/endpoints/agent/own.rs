@@ -80,8 +80,7 @@ fn debug_config(agent: &Agent, config: &RuntimeConfig) -> Value {
             .collect()
     };
     let advertise = |port| format!("tcp://{}", SocketAddr::new(config.advertise_addr, port));
-    json!({
-        "ACLResolverSettings": { "ACLDefaultPolicy": if config.acl.default_allow { "allow" } else { "deny" } },
+    let mut shown = json!({
         "ACLsEnabled": config.acl.enabled,
         "AdvertiseAddrLAN": config.advertise_addr,
         "AdvertiseAddrWAN": config.advertise_addr_wan,
@@ -96,7 +95,6 @@ fn debug_config(agent: &Agent, config: &RuntimeConfig) -> Value {
         "DNSPort": listener_port(&listen.dns),
         "DataDir": config.data_dir,
         "Datacenter": config.datacenter,
-        "DefaultIntentionPolicy": if config.connect.default_allow { "allow" } else { "deny" },
         "DevMode": config.dev,
         "EnableDebug": config.enable_debug,
         "EnableLocalScriptChecks": config.enable_local_script_checks,
@@ -122,7 +120,11 @@ fn debug_config(agent: &Agent, config: &RuntimeConfig) -> Value {
         "SkipLeaveOnInt": config.skip_leave_on_interrupt,
         "UIConfig": { "ContentPath": config.ui.path, "Enabled": config.ui.enabled },
         "Version": CONSUL_VERSION,
-    })
+    });
+    let policy = |allows| if allows { "allow" } else { "deny" };
+    shown["ACLResolverSettings"] = json!({ "ACLDefaultPolicy": policy(config.acl.default_allow) });
+    shown["DefaultIntentionPolicy"] = policy(config.connect.default_allow).into();
+    shown
 }
 
 /// Returns the statistics that `consul info` prints, as strings grouped by subsystem.

@@ -113,7 +113,7 @@ fn check_subset_name(name: &str) -> Checked {
 }
 
 fn check_redirect(resolver: &ServiceResolver, redirect: &ResolverRedirect) -> Checked {
-    let ResolverRedirect { service, service_subset, datacenter, peer } = redirect;
+    let ResolverRedirect { service, service_subset, datacenter, peer, .. } = redirect;
     reject_if(!resolver.failover.is_empty(), "Redirect and Failover cannot both be set")?;
     reject_if(*redirect == ResolverRedirect::default(), "Redirect is empty")?;
     for (field, value) in [("ServiceSubset", service_subset), ("Peer", peer)] {
