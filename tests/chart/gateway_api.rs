@@ -193,6 +193,6 @@ fn turning_the_feature_off_keeps_the_permissions_for_statuses() {
     {
         let flags = [format!("--set=gatewayAPI.enabled={value}"), format!("--api-versions={api}")];
         let render = crate::run(&helm(), "template", "default", &[&flags[0], &flags[1]]).unwrap();
-        assert_eq!(render.contains("gateways/status"), expected, "{value} {api}");
+        assert_eq!(render.contains(" gateways/status"), expected, "{value} {api}");
     }
 }

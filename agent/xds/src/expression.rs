@@ -2,6 +2,8 @@
 //!
 //! Envoy gets no expression as it was written. RE2 rejects some that lictor accepts, and one
 //! rejected expression would deny all callers.
+//!
+//! Some versions of Envoy run RE2 on characters, and others on bytes. All patterns are valid in both.
 
 mod escapes;
 
@@ -18,6 +20,10 @@ use crate::path_pattern::{ANY_SLASH, PARAMETERS};
 const MAX_COUNT: u32 = 1000;
 /// Limits the length of a pattern with all counts written out. RE2's memory limit allows more.
 const MAX_EXPANDED_BYTES: usize = 200_000;
+
+/// A class with more characters outside ASCII matches either all or none of them, unless they are escaped.
+const MAX_LISTED_CHARACTERS: usize = 128;
+pub(crate) const NOTHING: &str = r"[^\s\S]";
 
 pub(crate) struct Expression(Hir);
 
@@ -48,6 +54,11 @@ impl Expression {
 
     pub(crate) fn as_written(&self) -> Option<String> {
         Some(Form::Written.print(&self.0)?.text)
+    }
+
+    /// Returns whether [`Self::as_written`] is also right for text outside ASCII.
+    pub(crate) fn is_exact_beyond_ascii(&self) -> bool {
+        is_exact_beyond_ascii(&self.0)
     }
 
     /// Matches only paths that the expression matches once these escapes are decoded.
@@ -180,18 +191,57 @@ fn repeat(item: &Pattern, min: u32, max: Option<u32>) -> Option<Pattern> {
 fn print_class(class: &ClassUnicode) -> String {
     let print = |it: char| match it.is_ascii_alphanumeric() || it == '/' {
         true => it.to_string(),
-        false => format!(r"\x{{{:x}}}", u32::from(it)),
+        false => format!(r"\x{:02x}", u32::from(it)),
     };
-    match class.ranges() {
-        [] => r"[^\x00-\x{10ffff}]".to_owned(),
-        [only] if only.len() == 1 => print(only.start()),
-        ranges => {
-            ranges.iter().fold("[".to_owned(), |mut text, range| {
-                _ = write!(text, "{}-{}", print(range.start()), print(range.end()));
-                text
-            }) + "]"
-        }
+    let ascii_ranges = |class: &ClassUnicode| {
+        class.iter().filter(|it| it.start().is_ascii()).fold(String::new(), |mut text, it| {
+            _ = write!(text, "{}-{}", print(it.start()), print(it.end().min('\x7f')));
+            text
+        })
+    };
+    if let Some(excluded) = excluded_ascii(class) {
+        // Paths and headers have no NUL, and the list must not be empty.
+        return format!(r"[^\x00{}]", ascii_ranges(&excluded));
     }
+    let ascii = match class.ranges() {
+        [only] if only.len() == 1 && only.start().is_ascii() => print(only.start()),
+        [first, ..] if first.start().is_ascii() => format!("[{}]", ascii_ranges(class)),
+        _ => NOTHING.to_owned(),
+    };
+    match listed_beyond_ascii(class).filter(|it| !it.is_empty()) {
+        Some(listed) => {
+            format!("(?:{ascii}{})", String::from_iter(listed.into_iter().flat_map(|it| ['|', it])))
+        }
+        None => ascii,
+    }
+}
+
+/// Returns the negation of a class that has every character outside ASCII.
+fn excluded_ascii(class: &ClassUnicode) -> Option<ClassUnicode> {
+    let mut excluded = class.clone();
+    excluded.negate();
+    excluded.is_ascii().then_some(excluded)
+}
+
+fn listed_beyond_ascii(class: &ClassUnicode) -> Option<Vec<char>> {
+    let characters = class.iter().flat_map(|it| it.start().max('\u{80}')..=it.end());
+    Some(Vec::from_iter(characters.take(MAX_LISTED_CHARACTERS + 1)))
+        .filter(|it| it.len() <= MAX_LISTED_CHARACTERS)
+}
+
+fn is_exact_beyond_ascii(hir: &Hir) -> bool {
+    // Such a loop consumes bytes and characters alike. Two in a row could share one character.
+    let is_open_loop = |hir: &Hir| match hir.kind() {
+        HirKind::Repetition(Repetition { min: 0 | 1, max: None, sub, .. }) => {
+            class_of(sub).is_some_and(|it| excluded_ascii(&it).is_some())
+        }
+        _ => false,
+    };
+    let parts = hir.kind().subs();
+    is_open_loop(hir)
+        || class_of(hir).is_none_or(|it| listed_beyond_ascii(&it).is_some())
+            && parts.iter().all(is_exact_beyond_ascii)
+            && !parts.windows(2).any(|pair| pair.iter().all(is_open_loop))
 }
 
 fn class_of(hir: &Hir) -> Option<ClassUnicode> {

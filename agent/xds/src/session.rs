@@ -160,6 +160,10 @@ impl Session {
                 outdated.retain(|name, _| !resources.of(kind).contains_key(name));
                 batch.items.extend(channel.changes(kind, &outdated).items);
             }
+            // A new listener loads the last version of each filter, and fails if that one was rejected.
+            Kind::Listener if self.channel(Kind::HttpFilter).awaits_acknowledgement() => {
+                return None;
+            }
             Kind::Cluster if !batch.removed.is_empty() && !self.are_routes_current(resources) => {
                 batch.removed.clear();
             }

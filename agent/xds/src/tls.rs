@@ -101,7 +101,11 @@ pub(crate) fn web_client(host: &str, ca: DataSource) -> TransportSocket {
         CertificateValidationContext { trusted_ca: Some(ca), ..peer(kind, matcher::exact(host)) };
     transport_socket(pack(UpstreamTlsContext {
         common_tls_context: Some(CommonTlsContext {
-            tls_params: versions_from(TlsProtocol::TlSv12),
+            // TLS 1.2 needs the curve of the server's certificate, and Envoy's default lacks P-384.
+            tls_params: versions_from(TlsProtocol::TlSv12).map(|it| TlsParameters {
+                ecdh_curves: ["X25519", "P-256", "P-384"].map(String::from).into(),
+                ..it
+            }),
             validation_context_type: Some(ValidationContextType::ValidationContext(validation)),
             ..CommonTlsContext::default()
         }),

@@ -99,7 +99,7 @@ impl Cluster {
     fn configure(&mut self, node: u8, servers: [u8; 3], own: &Value) {
         let mut config = json!({
             "node_name": format!("node-{node}"), "data_dir": format!("data-{node}"), "disable_update_check": true,
-            "bind_addr": ip(node), "client_addr": ip(node), "ports": { "grpc": 8502 },
+            "bind_addr": ip(node), "client_addr": ip(node), "ports": { "grpc": 8502, "grpc_tls": 8503 },
             "retry_join": servers.map(ip), "retry_interval": "1s", "encrypt": "A".repeat(43) + "=",
             "tls": {
                 "defaults": { "ca_file": "consul-agent-ca.pem", "verify_outgoing": true },

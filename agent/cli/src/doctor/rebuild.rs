@@ -137,7 +137,7 @@ fn risk_finding(risk: &RebuildRisk) -> Finding {
             "add that datacenter to kubernetes_secondaries, and restart the servers one at a time",
         ),
         RebuildRisk::UnknownSecondary { datacenter } => (
-            format!("kubernetes_secondaries lists {datacenter}, which is no secondary with an operator"),
+            format!("kubernetes_secondaries lists {datacenter}, but that secondary or its operator is unknown"),
             "correct or remove that name; after a restart of all servers, proxies wait until it responds",
         ),
         RebuildRisk::LostRevocations { until } => return revocations_finding(until),
@@ -155,7 +155,8 @@ fn silence_finding(datacenter: &str) -> Finding {
     );
     let fix = format!(
         "reconnect it; if the servers' data is current, you can instead run `lictor \
-         force-leave -wan -prune NODE.{datacenter}` for each of its servers"
+         force-leave -wan -prune NODE.{datacenter}` for each of its servers, or literally if it has \
+         none; if it is gone or misspelled, also remove it from kubernetes_secondaries"
     );
     Finding::new(Verdict::Broken, SUBJECT, text, fix)
 }

@@ -1,7 +1,7 @@
 //! Authorization and isolation of xDS streams. tests/tutorials/envoy has the tests with Envoy.
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, StreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 use lictor_api::{mesh::ACL_TOKEN, traffic::SmallBufferCodec};
 use lictor_xds::Kind;
 use tokio::sync::mpsc;

@@ -112,13 +112,13 @@ impl TakeOverCommand {
         // The file of an earlier attempt could be mistaken for the last snapshot.
         ensure!(
             !self.file.exists(),
-            "The file {:?} exists. Remove it, or name another file.",
+            "The file {:?} exists. Unless the takeover is already done, name another file.",
             self.file
         );
         archive::ArchiveDraft::create(&self.file)
             .with_context(|| format!("Error creating {:?}", self.file))?;
-        let old = AgentStatus::read(&consul).await.context("Error reading -consul-addr")?;
         let new = AgentStatus::read(lictor).await.context("Error reading -http-addr")?;
+        let old = AgentStatus::read(&consul).await.context("Error reading -consul-addr")?;
         let trial =
             read_snapshot(&consul).await.context("Error reading a snapshot from -consul-addr")?;
         let report =
@@ -177,7 +177,8 @@ async fn require_empty(lictor: &Client, consul: &State) -> anyhow::Result<()> {
     let data = preconditions::existing_data(&own.state, consul);
     ensure!(
         data.is_empty(),
-        "lictor already has data: {}. Start its servers with empty data directories.",
+        "lictor already has data: {}. If that is from a takeover, continue with the client agents. \
+         Otherwise start its servers with empty data directories.",
         data.join(", ")
     );
     Ok(())

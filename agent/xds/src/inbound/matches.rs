@@ -11,7 +11,7 @@ use lictor_rules::TextMatcher;
 
 use super::{
     condition::{Condition, any_item},
-    scripts::REPEATED_HEADERS,
+    scripts::{REPEATED_HEADERS, is_repeatable},
 };
 use crate::{
     expression::{Decoded, Expression},
@@ -121,8 +121,10 @@ impl Matches {
         // Each of these holds if another reading may give another result.
         let mut doubts = Vec::new();
         // RE2 matches no invalid UTF-8, so a client could add a byte to evade `.*admin.*`.
-        if let Some(Comparison::Regex(_)) = value.comparison {
-            let mut invalid = matcher::header(&rule.name, Some(matcher::regex("(?s).*")));
+        if let Some(Comparison::Regex(source)) = &value.comparison {
+            let is_exact = Expression::parse(source).is_some_and(|it| it.is_exact_beyond_ascii());
+            let readable = if is_exact { "(?s).*" } else { r"[\x00-\x7f]*" };
+            let mut invalid = matcher::header(&rule.name, Some(matcher::regex(readable)));
             invalid.invert_match = true;
             doubts.push(Identifier::Header(invalid).into());
         }
@@ -154,11 +156,6 @@ impl Matches {
             Bound::AtMost => Condition::all([as_written, Condition::any(doubts).negated()]),
         }
     }
-}
-
-/// Returns whether the condition compares a header that a request can have several times.
-pub(super) fn is_repeatable(rule: &v1::FieldMatch) -> bool {
-    rule.value.is_some() && !rule.name.starts_with(':') && !rule.name.eq_ignore_ascii_case("host")
 }
 
 /// Holds if a reading of the path has the literal start of `rule`.

@@ -5,6 +5,8 @@
 use lictor_api::namespace::{MAX_NAMESPACE_BYTES, is_namespace_name};
 use regex_syntax::escape;
 
+use crate::expression::NOTHING;
+
 /// The kind of text that a pattern matches. A label has no dot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Text {
@@ -59,7 +61,7 @@ impl Text {
         let room = MAX_NAMESPACE_BYTES.saturating_sub(start.len());
         let longer = match (self, is_namespace_name(&format!("{start}a"))) {
             (Self::Namespace, true) => format!("[a-z0-9-]{{0,{}}}[a-z0-9]", room - 1),
-            (Self::Namespace, false) => r"[^\x00-\x{10ffff}]".to_owned(),
+            (Self::Namespace, false) => NOTHING.to_owned(),
             (_, true) => format!(r"[\w-]*(?:_[\w-]*|-)|[a-z0-9-]{{{},}}", room + 1),
             (_, false) => r"[\w-]+".to_owned(),
         };

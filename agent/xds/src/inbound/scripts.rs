@@ -13,7 +13,6 @@ use lictor_api::mesh::v1::{self, jwt_location::Location};
 use lictor_mesh::proxy::Policy;
 use lictor_rules::stable_hash;
 
-use super::matches::is_repeatable;
 use crate::message::{data, pack};
 
 /// The metadata namespace with a list for each repeated header: its values and their joined text.
@@ -24,6 +23,11 @@ const LIBRARY: &str = include_str!("scripts.lua");
 /// Returns the header that passes a token from the first script to the JWT filter.
 pub(super) fn token_header(provider: &v1::JwtProvider) -> String {
     format!("x-lictor-jwt-{:016x}", stable_hash(provider.name.as_bytes(), 0))
+}
+
+/// Returns whether the condition compares a header that a request can have several times.
+pub(super) fn is_repeatable(rule: &v1::FieldMatch) -> bool {
+    rule.value.is_some() && !rule.name.starts_with(':') && !rule.name.eq_ignore_ascii_case("host")
 }
 
 /// Returns the filters that run before and after the intentions.

@@ -93,10 +93,15 @@ impl Request {
         headers.len() > headers.keys_len()
     }
 
+    pub(super) fn has_escape_for_word_boundary(&self, rules: &Value) -> bool {
+        self.target.contains('%') && rules.to_string().contains(r"\b")
+    }
+
     pub(super) fn has_listed_difference(&self) -> bool {
         let has_two_tokens =
             matches!(&self.tokens[..], [a, b] if a.is_of_browser == b.is_of_browser);
-        self.has_odd_path || self.has_repeated_header() || has_two_tokens
+        let is_ascii = self.headers.iter().all(|it| it.1.is_ascii());
+        self.has_odd_path || !is_ascii || self.has_repeated_header() || has_two_tokens
     }
 }
 

@@ -106,7 +106,7 @@ impl Leader {
         match voters.iter().find(|it| it.0.leader) {
             _ if raft.is_leader() => {}
             Some((it, _)) => bail!(
-                "-consul-addr is not Consul's leader. Name {} at {}.",
+                "-consul-addr is not Consul's leader. Name {} at {}, with its HTTP port.",
                 it.node,
                 it.address.ip()
             ),

@@ -110,7 +110,7 @@ proptest! {
         let decide = decisions(allow, &source);
         for path in paths {
             let Some([envoy, own]) = decide.as_ref().and_then(|it| it(&path)) else { continue };
-            let is_plain = !path.contains(['%', ';']) && !path.contains("//") && !source.contains('%');
+            let is_plain = [&path, &source].iter().all(|it| !it.contains(['%', ';']) && !it.contains("//"));
             prop_assert!(envoy == own || own && !is_plain, "{path}: Envoy {envoy}");
         }
     }

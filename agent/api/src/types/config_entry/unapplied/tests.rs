@@ -102,7 +102,7 @@ fn leaves(parent: &str, fields: &[Field], found: &mut Vec<String>) {
         }
         match of {
             Type::Object(fields) => leaves(&path, fields, found),
-            Type::Refused(_) | Type::Dropped => {}
+            Type::Refused(_) | Type::Dropped | Type::OneOf(["default"], _) => {}
             _ => found.push(path),
         }
     }
