@@ -118,9 +118,16 @@ impl Monitor<'_> {
         let status = self.read_status().await?;
         let Some(position) = status.position else { return Ok(None) };
         let saved = self.checkpoint.borrow().clone();
-        let is_replaced = saved.state.position.as_ref().is_some_and(|it| !position.continues(it));
         let names = [Some(&config.cluster), config.former_cluster.as_ref()];
         let state = names.into_iter().flatten().find_map(|name| status.clusters.get(name));
+        let is_replaced = match &saved.state.position {
+            Some(earlier) => !position.continues(earlier),
+            // A new release can reach old data before the starting servers have marked it.
+            None => {
+                state == Some(&RebuildState::Synced)
+                    && self.servers.expects_checkpoint(&config.cluster).await?
+            }
+        };
         if !is_replaced && state == Some(&RebuildState::Synced) && rebuild.is_done() {
             return Ok(Some(position));
         }

@@ -140,6 +140,14 @@ impl HttpServers {
         }
     }
 
+    /// Returns whether an operator that keeps a checkpoint has written the cluster's heartbeat.
+    pub async fn expects_checkpoint(&self, cluster: &str) -> Result<bool, ServersError> {
+        use lictor_api::types::rebuild::{HEARTBEAT_CHECK, heartbeat_node};
+        let path = format!("/v1/health/node/{}", escape(&heartbeat_node(cluster)));
+        let checks: Vec<HealthCheck> = self.get(&path, &[]).await?;
+        Ok(checks.iter().any(|it| it.check_id == HEARTBEAT_CHECK && !it.notes.is_empty()))
+    }
+
     pub async fn restore_claims(&self, owners: &NameOwners) -> Result<(), ServersError> {
         self.put(REBUILD_PATH, owners).await
     }

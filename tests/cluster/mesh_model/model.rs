@@ -117,7 +117,7 @@ impl Model {
         }
     }
 
-    fn config_in(&self, dc: Dc) -> &Config {
+    pub(super) fn config_in(&self, dc: Dc) -> &Config {
         if dc == Dc::Dc1 { &self.config } else { &self.replica }
     }
 

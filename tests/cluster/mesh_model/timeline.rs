@@ -113,20 +113,20 @@ impl Timeline {
             })
     }
 
-    /// HTTP requests move to new connections before a drain ends.
+    /// The end of a drain also closes idle connections, on which a call may just be starting.
     fn is_drained(&self, observed: &Observation) -> bool {
         let Observation { flow, started, ended, .. } = *observed;
         let is_affected = |instance: &Instance| match observed.outcome {
             Outcome::StreamBroke(other, _) => other == *instance,
-            Outcome::Failed(_) => {
-                instance.0 == flow.service && flow.service.protocol() == Protocol::Tcp
-            }
+            Outcome::Failed(_) => instance.0 == flow.service,
             _ => false,
         };
         Instance::all().filter(is_affected).any(|instance| {
             self.states.windows(2).any(|pair| {
-                let [before, after] =
-                    [0, 1].map(|it| &pair[it].value.config_in(instance.dc()).intentions);
+                let [before, after] = [0, 1].map(|it| {
+                    let intentions = pair[it].value.config_in(instance.dc()).intentions.iter();
+                    Vec::from_iter(intentions.filter(|((service, _), _)| *service == instance.0))
+                });
                 let delay = pair[0].until.map_or(Duration::ZERO, |until| started - until);
                 before != after && pair[1].from <= ended && exclusions::has_drain(instance, delay)
             })
