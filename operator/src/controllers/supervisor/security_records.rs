@@ -117,6 +117,9 @@ async fn try_restore(
     // A new installation must not get the entries in the kept records of an earlier one.
     saved.version.take_if(|_| !has_lost_state);
     let origin = apply(&context.servers, &saved).await?.filter(|_| has_lost_state);
+    // Without a checkpoint, a lost state can only have come from another release.
+    let origin = origin
+        .map(|it| Origin { is_restored: it.is_restored || checkpoint.position.is_none(), ..it });
     let created = metadata.creation_timestamp.map_or(i64::MAX, |it| it.0.as_second());
     let is_accepted = is_loss_accepted(&data);
     let uncovered = origin.filter(|it| is_accepted || !covers(&data, &saved, created, it));
