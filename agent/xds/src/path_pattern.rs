@@ -36,7 +36,7 @@ impl<'a> Literal<'a> {
                 let text = start.unwrap_or(source);
                 let is_literal = |it: char| it.is_ascii_alphanumeric() || "/-_".contains(it);
                 let literal = Self { text, is_prefix: start.is_some(), ignore_case: false };
-                text.chars().all(is_literal).then_some(literal)
+                (text.chars().all(is_literal) && !text.contains("//")).then_some(literal)
             }
             Comparison::Suffix(_) | Comparison::Contains(_) => None,
         }
