@@ -1,6 +1,5 @@
 //! Collects the [`SecurityRecords`] of a state.
 
-use jiff::Timestamp;
 use lictor_api::{
     contract::{META_K8S_CLUSTER, META_POD_UID},
     names::fold,
@@ -21,7 +20,7 @@ const SAVED_KINDS: [&str; 5] =
 
 /// With `cluster`, the running pods of other clusters are omitted.
 pub fn collect(state: &State, datacenter: &str, cluster: Option<&str>) -> SecurityRecords {
-    let mut records = SecurityRecords { origin: origin(state), ..<_>::default() };
+    let mut records = SecurityRecords::default();
     for (service, pods) in state.catalog.revoked() {
         records.pods.entry(service.as_str().to_owned()).or_default().0.extend(pods.keys());
     }
@@ -43,14 +42,12 @@ pub fn collect(state: &State, datacenter: &str, cluster: Option<&str>) -> Securi
     records
 }
 
-fn origin(state: &State) -> Option<Origin> {
+pub fn origin(state: &State, has_created_ca: bool) -> Option<Origin> {
     let ca = state.ca.as_ref()?;
-    let claimed = state.claims.list().filter_map(|it| it.since.parse::<Timestamp>().ok());
     Some(Origin {
         trust_domain: ca.cluster_id.clone(),
         roots: ca.roots.iter().map(|it| it.id.clone()).collect(),
-        is_restored: state.restored_at() > 0,
-        first_claim: claimed.min().map(Timestamp::as_second),
+        has_whole_history: has_created_ca && state.restored_at() == 0,
     })
 }
 

@@ -31,7 +31,10 @@ pub mod usability;
 mod vault;
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, SystemTime},
 };
 
@@ -202,6 +205,7 @@ pub struct MeshCa {
     /// The Vault settings in this server's configuration files.
     configured_vault: Option<Box<VaultCaConfig>>,
     kubernetes: Option<Arc<Kubernetes>>,
+    has_created_ca: AtomicBool,
 }
 
 impl MeshCa {
@@ -217,7 +221,13 @@ impl MeshCa {
             external_expiries: ArcSwap::default(),
             configured_vault: None,
             kubernetes: None,
+            has_created_ca: AtomicBool::new(false),
         }
+    }
+
+    /// Returns whether this process has given a state without a CA a new signing key.
+    pub fn has_created_ca(&self) -> bool {
+        self.has_created_ca.load(Relaxed)
     }
 
     /// Makes this the CA of a secondary datacenter, which the replication tasks create.
@@ -449,6 +459,12 @@ impl MeshCa {
     }
 
     async fn propose(&self, command: CaCommand) -> Result<bool, ServerError> {
+        // The flag comes first, because readers see the CA before the proposal returns.
+        if matches!(command, CaCommand::Initialize { .. } | CaCommand::Follow(_))
+            && self.server.store().snapshot().ca.is_none()
+        {
+            self.has_created_ca.store(true, Relaxed);
+        }
         self.server.propose(Command::Ca(Box::new(command))).await
     }
 }

@@ -42,9 +42,9 @@ pub struct Origin {
     pub trust_domain: String,
     /// The IDs of the trusted roots.
     pub roots: BTreeSet<String>,
-    pub is_restored: bool,
-    /// The Unix time of the oldest claim.
-    pub first_claim: Option<i64>,
+    /// Whether the leader has run since it created this CA, without a restore. The state then has
+    /// every revocation.
+    pub has_whole_history: bool,
 }
 
 /// Identifies the config entries of a primary datacenter, even if a rollback reuses the index.

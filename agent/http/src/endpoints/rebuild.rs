@@ -8,6 +8,7 @@ use lictor_api::{
 };
 use lictor_core::{
     acl::Access,
+    feature_level::REBUILD_LEVEL,
     fsm::{ClaimCommand, Command},
 };
 use lictor_mesh::{rebuild, security_records};
@@ -54,6 +55,13 @@ pub(super) async fn security_records(cx: Context, request: Request) -> Result<Re
     authorize_kubernetes_operator(&cx)?;
     let version = request.param("version").map(|json| wire::from_slice(json.as_bytes()));
     let version = version.transpose().map_err(HttpError::Decode)?;
+    // A rebuild reads all clusters' records. It needs the leader, which knows who created the CA.
+    if !request.has("cluster")
+        && cx.current().await?.cluster.feature_level >= REBUILD_LEVEL
+        && let Some(response) = super::operator::forward_to_leader(&cx, &request).await?
+    {
+        return Ok(response);
+    }
     let (state, config) = (cx.current().await?, cx.agent.config.load_full());
     let collect =
         || security_records::collect(&state, &config.datacenter, request.param("cluster"));
@@ -61,6 +69,8 @@ pub(super) async fn security_records(cx: Context, request: Request) -> Result<Re
     for entry in &records.remote_entries {
         super::config_entry::authorize(&cx, entry.kind(), entry.name(), false)?;
     }
+    let has_created_ca = cx.agent.authority().is_some_and(|it| it.has_created_ca());
+    records.origin = security_records::origin(&state, has_created_ca);
     // A secondary would forward the saved entries to its primary, which has newer ones.
     records.is_version_lost = !config.is_secondary_server()
         && version.is_some_and(|version| !state.has_entries_version(&version));

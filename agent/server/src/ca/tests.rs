@@ -465,3 +465,11 @@ async fn rejects_out_of_range_ttls() {
         assert_eq!(refused.map(|error| error.to_string()), text, "{leaf} s, {root} s");
     }
 }
+
+#[tokio::test]
+async fn stored_ca_does_not_count_as_created() {
+    let creator = initialized_authority(&test_ca_config()).await;
+    let restarted = MeshCa::new(creator.server.clone(), "dc1");
+    restarted.initialize_ca(&test_ca_config()).await.unwrap();
+    assert!(creator.has_created_ca() && !restarted.has_created_ca());
+}

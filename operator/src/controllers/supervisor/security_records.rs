@@ -56,7 +56,7 @@ enum Error {
     #[error("the ConfigMap is outdated, because its last write failed: {0}")]
     Outdated(String),
     #[error(
-        "the servers' data is from another installation, whose deleted pods the ConfigMap lacks"
+        "the servers' data may be from another installation, whose deleted pods the ConfigMap lacks"
     )]
     OtherInstallation,
 }
@@ -108,8 +108,8 @@ async fn try_restore(
         Err(kube::Error::Api(status)) if status.code == 403 => None,
         other => other.map_err(Box::new)?,
     };
-    let ConfigMap { data, metadata, .. } = map.unwrap_or_default();
-    let (data, has_lost_state) = (data.unwrap_or_default(), context.rebuild.has_lost_state());
+    let data = map.and_then(|map| map.data).unwrap_or_default();
+    let has_lost_state = context.rebuild.has_lost_state();
     // Only a state that was lost after a checkpoint is certain to have had records.
     let is_needed = has_lost_state && checkpoint.position.is_some();
     let mut saved =
@@ -117,12 +117,8 @@ async fn try_restore(
     // A new installation must not get the entries in the kept records of an earlier one.
     saved.version.take_if(|_| !has_lost_state);
     let origin = apply(&context.servers, &saved).await?.filter(|_| has_lost_state);
-    // Without a checkpoint, a lost state can only have come from another release.
-    let origin = origin
-        .map(|it| Origin { is_restored: it.is_restored || checkpoint.position.is_none(), ..it });
-    let created = metadata.creation_timestamp.map_or(i64::MAX, |it| it.0.as_second());
     let is_accepted = is_loss_accepted(&data);
-    let uncovered = origin.filter(|it| is_accepted || !covers(&data, &saved, created, it));
+    let uncovered = origin.filter(|it| is_accepted || !covers(&data, &saved, it));
     if uncovered.is_some() && !is_accepted && context.config.require_security_records {
         // They are applied, and would hide the records that an administrator now copies in.
         last_read.send_replace(None);
@@ -150,15 +146,9 @@ fn coverage_key(origin: &Origin) -> String {
     format!("trust-domain.{}", origin.trust_domain)
 }
 
-/// Returns whether a ConfigMap from the Unix time `created` has all pods of the servers' CA.
-fn covers(
-    data: &BTreeMap<String, String>,
-    saved: &SecurityRecords,
-    created: i64,
-    origin: &Origin,
-) -> bool {
-    let is_new_ca = !origin.is_restored && origin.first_claim.is_none_or(|time| time >= created);
-    is_new_ca
+/// Returns whether the servers or the ConfigMap know all pods of the servers' CA.
+fn covers(data: &BTreeMap<String, String>, saved: &SecurityRecords, origin: &Origin) -> bool {
+    origin.has_whole_history
         || data.contains_key(&coverage_key(origin))
         || saved.origin.as_ref().is_some_and(|it| it.trust_domain == origin.trust_domain)
 }
@@ -319,16 +309,14 @@ mod tests {
         let origin = |name: &str| Origin { trust_domain: name.to_owned(), ..<_>::default() };
         let data = BTreeMap::from([(coverage_key(&origin("first")), String::new())]);
         let saved = SecurityRecords { origin: Some(origin("last")), ..<_>::default() };
-        for (name, is_restored, first_claim, expected) in [
-            ("first", true, Some(1), true),
-            ("last", true, Some(1), true),
-            ("other", false, None, true),
-            ("other", false, Some(9), true),
-            ("other", false, Some(1), false),
-            ("other", true, None, false),
+        for (name, has_whole_history, expected) in [
+            ("first", false, true),
+            ("last", false, true),
+            ("other", true, true),
+            ("other", false, false),
         ] {
-            let origin = Origin { is_restored, first_claim, ..origin(name) };
-            assert_eq!(covers(&data, &saved, 5, &origin), expected, "{origin:?}");
+            let origin = Origin { has_whole_history, ..origin(name) };
+            assert_eq!(covers(&data, &saved, &origin), expected, "{origin:?}");
         }
     }
 
