@@ -55,7 +55,7 @@ impl Cluster {
             return object.map_or_else(api_server::not_found, |object| (200, object));
         }
         self.writes.push(format!("{method} {path}"));
-        match path.ends_with("/rejected") {
+        match path.ends_with("/rejected") || path == "services/over-quota" {
             true => api_server::forbidden(),
             false => (200, object.unwrap_or_else(|| json!({"metadata": {}}))),
         }
@@ -248,6 +248,14 @@ async fn only_a_new_gateway_takes_a_fallback_name() {
         let (writes, _) = Harness::start(cluster).await.pass(&[spec]).await;
         assert_eq!(writes.first().map(String::as_str), expected);
     }
+}
+
+#[tokio::test]
+async fn new_gateway_gets_no_pods_without_its_service() {
+    let mut harness = Harness::start(Cluster::default()).await;
+    let (writes, problem) = harness.pass(&[spec("over-quota")]).await;
+    assert_eq!(writes, requests("PATCH", &["serviceaccounts/over-quota", "services/over-quota"]));
+    assert!(problem.is_some());
 }
 
 #[tokio::test]
