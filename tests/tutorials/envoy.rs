@@ -4,6 +4,7 @@ mod access;
 mod continuity;
 mod differential;
 mod grpc;
+mod headers;
 mod keys;
 mod rejections;
 mod revocation;

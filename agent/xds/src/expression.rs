@@ -31,6 +31,8 @@ pub(crate) struct Expression(Hir);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     Written,
+    /// Also any text outside ASCII, if it matches some.
+    Widened,
     /// Only itself, unless it is `%` or `;`.
     Plain,
     Decoding(Decoded),
@@ -59,6 +61,11 @@ impl Expression {
     /// Returns whether [`Self::as_written`] is also right for text outside ASCII.
     pub(crate) fn is_exact_beyond_ascii(&self) -> bool {
         is_exact_beyond_ascii(&self.0)
+    }
+
+    /// Matches at least what the expression matches, whether RE2 runs on bytes or on characters.
+    pub(crate) fn widened(&self) -> Option<String> {
+        Some(Form::Widened.print(&self.0)?.text)
     }
 
     /// Matches only paths that the expression matches once these escapes are decoded.
@@ -113,7 +120,7 @@ impl Form {
 
     fn look(self, look: Look) -> Option<&'static str> {
         match (self, look) {
-            (Self::Readings, _) => Some("(?:)"),
+            (Self::Readings | Self::Widened, _) => Some("(?:)"),
             // Paths and headers have no line breaks.
             (_, Look::Start | Look::StartLF | Look::StartCRLF) => Some("^"),
             (_, Look::End | Look::EndLF | Look::EndCRLF) => Some("$"),
@@ -125,12 +132,15 @@ impl Form {
 
     fn class(self, class: &ClassUnicode, is_unbounded: bool) -> Pattern {
         let mut choices = vec![print_class(&match self {
-            Self::Written | Self::Readings => class.clone(),
+            Self::Written | Self::Widened | Self::Readings => class.clone(),
             Self::Plain => without(class, "%;"),
             Self::Decoding(_) => without(class, "%"),
         })];
         match self {
             Self::Written | Self::Plain => {}
+            Self::Widened => {
+                choices.extend((!class.is_ascii()).then(|| r"[^\x00-\x7f]+".to_owned()))
+            }
             Self::Decoding(decoded) => {
                 let mut escaped = decoded.select(class);
                 // The loop consumes the three characters of any other escape.

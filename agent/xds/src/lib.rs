@@ -36,7 +36,7 @@ mod transparent;
 pub use self::{
     recording::Recording,
     request::{EnvoyVersion, Greeting, Node, Rejection, Request},
-    resource::{Kind, Problem, Resources},
+    resource::{EndpointChanges, Kind, Problem, Resources},
     session::{Session, TooManyNames},
     translator::Translator,
 };

@@ -1,6 +1,9 @@
 //! Encoded resources, and the problems that prevent a part of a configuration from working.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use lictor_api::mesh::{CONFIG_IGNORED, CONFIG_UNSUPPORTED};
 use lictor_rules::stable_hash;
@@ -77,6 +80,15 @@ pub(crate) struct Resource {
     /// Envoy reads a file only when it gets the resource, so the resource is sent regularly.
     pub(crate) reads_files: bool,
     pub(crate) renewal: Option<Arc<Renewal>>,
+    /// Set for the filter that applies the intentions.
+    pub(crate) inputs: Option<Arc<BTreeSet<Input>>>,
+}
+
+/// A part of a request that other filters prepare for the intentions.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Input {
+    Provider(String),
+    Header(String),
 }
 
 /// A change that Envoy applies fully only if it creates a listener anew.
@@ -111,6 +123,7 @@ impl Resource {
             upstream: None,
             reads_files: false,
             renewal: None,
+            inputs: None,
         }
     }
 
@@ -147,6 +160,28 @@ impl Group {
         self.resources.push(Arc::new(Resource { upstream: self.upstream.clone(), ..resource }));
     }
 
+    /// Takes the endpoints of `newer` and adds the changed ones to `changes`. Returns false and does
+    /// nothing if the groups have another difference.
+    pub(crate) fn take_endpoints(&mut self, newer: &Self, changes: &mut EndpointChanges) -> bool {
+        let is_alike = |(old, new): (&Arc<Resource>, &Arc<Resource>)| {
+            (old.kind, &old.name, &old.kept_versions) == (new.kind, &new.name, &new.kept_versions)
+                && (old.kind == Kind::Endpoints || old.content.version == new.content.version)
+        };
+        if (&self.upstream, &self.problems, self.resources.len())
+            != (&newer.upstream, &newer.problems, newer.resources.len())
+            || !self.resources.iter().zip(&newer.resources).all(is_alike)
+        {
+            return false;
+        }
+        for (old, new) in self.resources.iter_mut().zip(&newer.resources) {
+            if old.content.version != new.content.version {
+                *old = new.clone();
+                changes.0.push(new.clone());
+            }
+        }
+        true
+    }
+
     /// Records a setting that stops some traffic.
     pub(crate) fn report(&mut self, message: String) {
         let upstream = self.upstream.clone();
@@ -159,6 +194,10 @@ impl Group {
         self.problems.push(Problem { result: CONFIG_IGNORED, upstream, message });
     }
 }
+
+/// New versions of existing endpoint lists. Most changes are of this kind.
+#[derive(Default)]
+pub struct EndpointChanges(pub(crate) Vec<Arc<Resource>>);
 
 /// All resources of one Envoy.
 #[derive(Default)]
@@ -179,6 +218,10 @@ impl Resources {
         // A status report has room for only the first problems.
         all.problems.sort_by_key(|problem| problem.result == CONFIG_IGNORED);
         all
+    }
+
+    pub(crate) fn inputs(&self) -> Option<&Arc<BTreeSet<Input>>> {
+        self.of(Kind::HttpFilter).values().find_map(|it| it.inputs.as_ref())
     }
 
     pub(crate) fn of(&self, kind: Kind) -> &BTreeMap<String, Arc<Resource>> {

@@ -9,7 +9,10 @@
 mod channel;
 mod listeners;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use envoy_types::pb::{
     envoy::service::discovery::v3::{self as discovery, DeltaDiscoveryResponse},
@@ -24,7 +27,7 @@ use self::{
 use crate::{
     inbound::filters,
     request::Request,
-    resource::{Kind, Problem, Resource, Resources},
+    resource::{EndpointChanges, Input, Kind, Problem, Resource, Resources},
 };
 
 /// Maximum memory for the names of one kind that Envoy requests or claims to have.
@@ -43,6 +46,10 @@ pub struct Session {
     promised: BTreeMap<String, Arc<Resource>>,
     /// `None` until Envoy has named the listeners that it has.
     listeners: Option<Listeners>,
+    /// The inputs of the intentions when Envoy last had all current filters.
+    inputs: Option<Arc<BTreeSet<Input>>>,
+    /// The kinds that are known to need no response. Comparing them would dominate the cost of a change.
+    is_idle: [bool; Kind::ALL.len()],
     last_nonce: u64,
 }
 
@@ -61,6 +68,16 @@ impl Session {
             self.channels[kind as usize].forget_outdated_rejections(resources.of(kind));
         }
         self.resources = Some(resources);
+        self.is_idle.fill(false);
+    }
+
+    pub fn set_endpoints(&mut self, changes: EndpointChanges) {
+        let (Some(resources), kind) = (&mut self.resources, Kind::Endpoints as usize) else {
+            return;
+        };
+        resources.by_kind[kind].extend(changes.0.into_iter().map(|it| (it.name.clone(), it)));
+        self.channels[kind].forget_outdated_rejections(&resources.by_kind[kind]);
+        self.is_idle[kind] = false;
     }
 
     /// Applies a request. One for an unknown type is ignored.
@@ -77,6 +94,7 @@ impl Session {
                 self.set_resources(resources);
             }
         }
+        self.is_idle[kind as usize] = false;
         let adds_names = !request.subscribe.is_empty() || !request.initial_versions.is_empty();
         let channel = &mut self.channels[kind as usize];
         channel.receive(kind, request);
@@ -89,19 +107,30 @@ impl Session {
         if !self.channel(Kind::Cluster).awaits_acknowledgement() {
             self.promised.clear();
         }
+        if let Some(resources) = &self.resources
+            && kind == Kind::HttpFilter
+            && self.is_current(resources, kind)
+        {
+            self.inputs = resources.inputs().cloned();
+        }
         Ok(())
     }
 
     /// Returns an encoded `DeltaDiscoveryResponse`, or `None` if there is nothing to send now.
     pub fn next_response(&mut self) -> Option<Vec<u8>> {
         let resources = self.resources.as_ref()?;
-        let next = |kind| Some((kind, self.next_batch(resources, kind)?));
-        let (kind, batch) = Kind::ALL.into_iter().find_map(next)?;
+        let mut is_idle = self.is_idle;
+        let next =
+            |kind| Some((kind, self.next_batch(resources, kind, &mut is_idle[kind as usize])?));
+        let found = Kind::ALL.into_iter().find_map(next);
+        self.is_idle = is_idle;
+        let (kind, batch) = found?;
         self.last_nonce += 1;
         let nonce = self.last_nonce.to_string();
         let response = encode_response(kind, &batch, nonce.clone());
         for (kind, name) in batch.items.iter().flat_map(|item| &item.resource.dependents) {
             self.channels[*kind as usize].forget_version(name);
+            self.is_idle[*kind as usize] = false;
             if let Some(endpoints) = resources.of(*kind).get(name)
                 && *kind == Kind::Endpoints
             {
@@ -123,6 +152,7 @@ impl Session {
     /// Sends the rejected resources again, and those that read files. A port may have become free,
     /// or a file may have changed.
     pub fn retry(&mut self) {
+        self.is_idle.fill(false);
         self.channels.iter_mut().for_each(Channel::retry_rejected);
         let filters = self.resources.iter().flat_map(|it| it.of(Kind::HttpFilter).values());
         for filter in filters.filter(|it| it.reads_files) {
@@ -148,18 +178,20 @@ impl Session {
         &self.channels[kind as usize]
     }
 
-    fn next_batch(&self, resources: &Resources, kind: Kind) -> Option<Batch> {
+    fn next_batch(&self, resources: &Resources, kind: Kind, is_idle: &mut bool) -> Option<Batch> {
         let channel = self.channel(kind);
-        if !channel.can_send() {
+        if *is_idle || !channel.can_send() {
             return None;
         }
         let mut batch = channel.changes(kind, resources.of(kind));
+        *is_idle = batch.is_empty() && channel.has_responded() && self.promised.is_empty();
         match kind {
             Kind::Endpoints => {
                 let mut outdated = self.promised.clone();
                 outdated.retain(|name, _| !resources.of(kind).contains_key(name));
                 batch.items.extend(channel.changes(kind, &outdated).items);
             }
+            Kind::HttpFilter => self.order_filters(resources, &mut batch),
             // A new listener loads the last version of each filter, and fails if that one was rejected.
             Kind::Listener if self.channel(Kind::HttpFilter).awaits_acknowledgement() => {
                 return None;
@@ -184,6 +216,24 @@ impl Session {
         (is_awaited || !batch.is_empty()).then_some(batch)
     }
 
+    /// Envoy serves requests while it applies the filters of one response, in any order. So the
+    /// intentions follow their new inputs, and precede the removal of old ones.
+    fn order_filters(&self, resources: &Resources, batch: &mut Batch) {
+        let (Some(old), Some(new)) = (&self.inputs, resources.inputs()) else { return };
+        let stages = batch.items.iter().map(|item| filters::stage(&item.resource));
+        let next = match (old.is_subset(new), new.is_subset(old)) {
+            (true, false) => stages.min(),
+            (false, true) => stages.max(),
+            _ => return,
+        };
+        batch.items.retain(|item| Some(filters::stage(&item.resource)) == next);
+    }
+
+    fn is_current(&self, resources: &Resources, kind: Kind) -> bool {
+        let channel = self.channel(kind);
+        !channel.awaits_acknowledgement() && channel.changes(kind, resources.of(kind)).is_empty()
+    }
+
     /// Returns whether Envoy has all clusters, each with some version of its endpoints.
     fn are_clusters_ready(&self, resources: &Resources) -> bool {
         let (clusters, all) = (self.channel(Kind::Cluster), resources.of(Kind::Cluster));
@@ -196,11 +246,7 @@ impl Session {
 
     /// Returns whether no listener or route in Envoy can refer to a removed cluster.
     fn are_routes_current(&self, resources: &Resources) -> bool {
-        let is_current = |kind: Kind| {
-            let channel = self.channel(kind);
-            !channel.awaits_acknowledgement()
-                && channel.changes(kind, resources.of(kind)).is_empty()
-        };
+        let is_current = |kind| self.is_current(resources, kind);
         self.channel(Kind::Listener).has_responded()
             && [Kind::HttpFilter, Kind::Listener, Kind::Routes].into_iter().all(is_current)
             && self.channel(Kind::Routes).problems().next().is_none()

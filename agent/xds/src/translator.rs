@@ -12,7 +12,7 @@ use crate::{
     listener::Settings,
     outbound,
     request::{EnvoyVersion, Features},
-    resource::{Group, Resources},
+    resource::{EndpointChanges, Group, Resources},
     tls, transparent,
 };
 
@@ -50,7 +50,12 @@ impl Translator {
     }
 
     /// Replaces the configuration. After the first call, an unchanged `config` may be omitted.
-    pub fn update(&mut self, config: Option<&ProxyConfig>, upstreams: ProxyUpstreams) {
+    /// Returns `None` if more than endpoints may have changed.
+    pub fn update(
+        &mut self,
+        config: Option<&ProxyConfig>,
+        upstreams: ProxyUpstreams,
+    ) -> Option<EndpointChanges> {
         let mut previous = std::mem::take(&mut self.upstreams);
         if let Some(config) = config {
             self.inbound = Group::default();
@@ -62,7 +67,7 @@ impl Translator {
             }
             (self.settings, self.redirection) = (Some(settings), config.redirection);
         }
-        let Some(settings) = &self.settings else { return };
+        let settings = self.settings.as_ref()?;
         let [before, now] = TransparentListener::possibly_changed_routes(
             self.transparent.as_ref(),
             upstreams.transparent.as_ref(),
@@ -71,15 +76,27 @@ impl Translator {
         self.transparent = upstreams.transparent;
         self.redirected.retain(|id, _| !before.contains_key(id));
         self.redirected.extend(now);
+        let (mut changes, mut has_other_change) =
+            (EndpointChanges::default(), is_redirection_outdated);
         for (id, upstream) in upstreams.declared.iter().chain(&self.redirected) {
-            let unchanged = previous.remove(id).filter(|(old, _)| is_same(old, upstream));
-            let translate = || (upstream.clone(), outbound::translate(id, upstream, settings));
-            self.upstreams.insert(id.clone(), unchanged.unwrap_or_else(translate));
+            let entry = match previous.remove(id) {
+                Some(old) if is_same(&old.0, upstream) => old,
+                old => {
+                    let new = outbound::translate(id, upstream, settings);
+                    let kept = old.and_then(|(_, mut it)| {
+                        it.take_endpoints(&new, &mut changes).then_some(it)
+                    });
+                    has_other_change |= kept.is_none();
+                    (upstream.clone(), kept.unwrap_or(new))
+                }
+            };
+            self.upstreams.insert(id.clone(), entry);
         }
         if is_redirection_outdated {
             let translate = |it| transparent::translate(it, &self.redirected, settings);
             self.redirection_listener = self.redirection.map(translate).unwrap_or_default();
         }
+        (!has_other_change && previous.is_empty()).then_some(changes)
     }
 
     /// Returns `None` before the first configuration.

@@ -50,6 +50,13 @@ fn each_provider_follows_only_its_own_keys() {
         )
     };
     eventually("the first keys", || (accepting(&old) == ["file", "remote"]).then_some(()));
+    for name in ["file", "remote"] {
+        for (second, is_accepted) in [(&old, true), (&new, false)] {
+            let request = format!("GET /{name}?access_token={}", second.sign(&json!({})));
+            let first = format!("authorization: Bearer {}", old.sign(&json!({})));
+            assert_eq!(pair.client.outcome(&request, &[&first]) == "api-1", is_accepted, "{name}");
+        }
+    }
 
     drop(key_server);
     fs::write(&file, new.key_set().to_string()).unwrap();

@@ -92,18 +92,17 @@ impl EnvoyStream {
             self.reporter.set_problems(self.session.problems());
             self.reporter.set_waiting(self.session.awaits_acknowledgement());
             let translate = |Compiled { config, upstreams, .. }| {
-                self.translator.update(config.as_ref(), upstreams);
-                Some(())
+                Some(self.translator.update(config.as_ref(), upstreams))
             };
             tokio::select! {
                 request = self.requests.message() => match request? {
                     Some(request) => self.receive(&request)?,
                     None => return Ok(None),
                 },
-                compiled = self.watch.next(translate) => {
-                    compiled?;
-                    self.publish()?;
-                }
+                compiled = self.watch.next(translate) => match compiled? {
+                    Some(changes) => self.session.set_endpoints(changes),
+                    None => self.publish()?,
+                },
                 leaf = &mut self.next_leaf => self.set_certificate(&leaf?)?,
                 () = self.reporter.report_until_retry(self.session.reads_files()) => self.session.retry(),
             }

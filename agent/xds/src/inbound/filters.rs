@@ -3,6 +3,8 @@
 //! They are resources of their own, and always have a place in the listener. A change therefore
 //! applies to the next request, also on an open connection.
 
+use std::sync::Arc;
+
 use envoy_types::pb::{
     envoy::{
         config::core::v3::{ExtensionConfigSource, TypedExtensionConfig},
@@ -28,7 +30,7 @@ use super::{
 use crate::{
     message::{from_stream, pack},
     request::Features,
-    resource::{Content, Group, Kind, Resource},
+    resource::{Content, Group, Input, Kind, Resource},
 };
 
 /// The last of the filters that apply the intentions.
@@ -52,6 +54,9 @@ pub(super) fn translate(
     let checks_readings = !http.and_then(|it| it.normalization).is_some_and(|it| it.keep_raw_path);
     let [before, after] = scripts::translate(policy);
     let script = |name, script: Option<Any>| resource(name, script.is_none(), script);
+    let intentions = intentions::translate(policy, Matches { checks_readings, features }, group);
+    let inputs = policy.jwt_providers.iter().map(|it| Input::Provider(it.name.clone()));
+    let inputs = inputs.chain(scripts::compared_headers(policy).into_iter().map(Input::Header));
     let mut filters = vec![
         script("before-intentions", before),
         Resource {
@@ -59,11 +64,10 @@ pub(super) fn translate(
             ..resource("local-jwt-providers", true, jwt::translate_providers(&local, group))
         },
         resource("remote-jwt-providers", true, jwt::translate_providers(&remote, group)),
-        resource(
-            "intentions",
-            false,
-            [intentions::translate(policy, Matches { checks_readings, features }, group)],
-        ),
+        Resource {
+            inputs: Some(Arc::new(inputs.collect())),
+            ..resource("intentions", false, [intentions])
+        },
         script(AFTER_INTENTIONS, after),
     ];
     let services = &handling.external_authorization;
@@ -77,6 +81,22 @@ pub(super) fn translate(
     let names = filters.iter().map(|it| it.name.clone()).collect();
     filters.into_iter().for_each(|it| group.add(it));
     names
+}
+
+/// A filter needs those of the earlier stages.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    Cleanup,
+    Preparation,
+    Decision,
+}
+
+pub(crate) fn stage(filter: &Resource) -> Stage {
+    match filter.inputs {
+        Some(_) => Stage::Decision,
+        None if filter.name == AFTER_INTENTIONS => Stage::Cleanup,
+        None => Stage::Preparation,
+    }
 }
 
 /// Envoy uses the first of the `choices` that it accepts.

@@ -11,6 +11,7 @@ use envoy_types::pb::{
         config::{
             cluster::v3::Cluster,
             core::v3::{BackoffStrategy, RetryPolicy, data_source::Specifier},
+            rbac::v3::principal::Identifier,
         },
         extensions::filters::http::jwt_authn::v3::{
             JwksAsyncFetch, JwtAuthentication, JwtCacheConfig, JwtHeader, JwtProvider,
@@ -28,7 +29,7 @@ use prost::Message as _;
 
 use super::{
     condition::{Condition, any_item},
-    scripts::token_header,
+    scripts::token_headers,
 };
 use crate::{
     cluster, matcher,
@@ -72,7 +73,7 @@ pub(super) fn translate_providers(providers: &[&v1::JwtProvider], group: &mut Gr
     let without = |omitted: u64| {
         let kept =
             (0..).zip(&usable).filter(|(position, _)| omitted.unbounded_shr(*position) & 1 == 0);
-        filter(kept.map(|(_, provider)| provider))
+        filter(kept.flat_map(|(_, slots)| slots))
     };
     omissions.into_iter().filter_map(without).collect()
 }
@@ -89,10 +90,8 @@ fn filter<'a>(providers: impl Iterator<Item = &'a JwtProvider>) -> Option<Any> {
         let choices = JwtRequirementOrList { requirements: choices.map(requirement).into() };
         requirements.push(requirement(RequiresType::RequiresAny(choices)));
     }
-    let all = match requirements.len() {
-        0 | 1 => requirements.pop()?,
-        _ => requirement(RequiresType::RequiresAll(JwtRequirementAndList { requirements })),
-    };
+    requirements.first()?;
+    let all = requirement(RequiresType::RequiresAll(JwtRequirementAndList { requirements }));
     let requirement_type = Some(RequirementType::Requires(all));
     let rules = vec![RequirementRule { r#match: Some(all_requests()), requirement_type }];
     let mut filter = pack(JwtAuthentication { rules, ..Default::default() });
@@ -104,38 +103,61 @@ fn filter<'a>(providers: impl Iterator<Item = &'a JwtProvider>) -> Option<Any> {
 pub(super) fn has_token(requirement: Option<&v1::JwtRequirement>, features: Features) -> Condition {
     let Some(requirement) = requirement else { return Condition::Constant(true) };
     Condition::any(requirement.providers.iter().map(|provider| {
-        let claim_matches = |path: &[String], value| {
-            let keys = [&provider.name].into_iter().chain(path).map(String::as_str);
-            Condition::metadata(features, CLAIMS_NAMESPACE, keys, value)
-        };
-        let claims = provider.claims.iter().map(|claim| {
-            let text = MatchPattern::StringMatch(matcher::exact(&claim.value));
-            Condition::any(
-                [text.clone(), any_item(text)].map(|value| claim_matches(&claim.path, value)),
-            )
-        });
-        Condition::all(claims.chain([claim_matches(&[], MatchPattern::PresentMatch(true))]))
+        let [_, header] = token_headers(&provider.name);
+        let [first, second] =
+            [&provider.name, &header].map(|it| has_claims(it, &provider.claims, features));
+        let is_alone =
+            Condition::from(Identifier::Header(matcher::header(&header, None))).negated();
+        Condition::all([first, Condition::any([is_alone, second])])
     }))
+}
+
+/// Tests the token that the JWT filter has recorded under `key`.
+fn has_claims(key: &str, claims: &[v1::JwtClaim], features: Features) -> Condition {
+    let claim_matches = |path: &[String], value| {
+        let keys = [key].into_iter().chain(path.iter().map(String::as_str));
+        Condition::metadata(features, CLAIMS_NAMESPACE, keys, value)
+    };
+    let claims = claims.iter().map(|claim| {
+        let text = MatchPattern::StringMatch(matcher::exact(&claim.value));
+        Condition::any(
+            [text.clone(), any_item(text)].map(|value| claim_matches(&claim.path, value)),
+        )
+    });
+    Condition::all(claims.chain([claim_matches(&[], MatchPattern::PresentMatch(true))]))
 }
 
 fn requirement(requires_type: RequiresType) -> JwtRequirement {
     JwtRequirement { requires_type: Some(requires_type) }
 }
 
-fn translate_provider(provider: &v1::JwtProvider, keys: JwksSourceSpecifier) -> JwtProvider {
+/// Envoy records the claims of only one token for each provider, so a second token has its own.
+fn translate_provider(provider: &v1::JwtProvider, keys: JwksSourceSpecifier) -> [JwtProvider; 2] {
+    let [first_header, second_header] = token_headers(&provider.name);
+    let only = |name| vec![JwtHeader { name, value_prefix: String::new() }];
     let cache = JwtCacheConfig { jwt_cache_size: provider.cache_size, ..Default::default() };
-    JwtProvider {
+    let first = JwtProvider {
         issuer: provider.issuer.clone(),
         audiences: provider.audiences.clone(),
         jwks_source_specifier: Some(keys),
-        from_headers: vec![JwtHeader { name: token_header(provider), value_prefix: String::new() }],
+        from_headers: only(first_header),
         forward: true,
         payload_in_metadata: provider.name.clone(),
         // Zero would select Envoy's default of a minute.
         clock_skew_seconds: provider.clock_skew_seconds.max(1),
         jwt_cache_config: Some(cache),
         ..JwtProvider::default()
+    };
+    let mut second = JwtProvider {
+        from_headers: only(second_header.clone()),
+        payload_in_metadata: second_header,
+        ..first.clone()
+    };
+    // Second tokens are rare, so their keys are downloaded on demand.
+    if let Some(JwksSourceSpecifier::RemoteJwks(remote)) = &mut second.jwks_source_specifier {
+        remote.async_fetch = None;
     }
+    [first, second]
 }
 
 fn translate_keys(provider: &v1::JwtProvider, group: &mut Group) -> Option<JwksSourceSpecifier> {

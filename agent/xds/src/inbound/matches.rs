@@ -11,7 +11,7 @@ use lictor_rules::TextMatcher;
 
 use super::{
     condition::{Condition, any_item},
-    scripts::{REPEATED_HEADERS, is_repeatable},
+    scripts::{MAX_VALUES, REPEATED_HEADERS, is_repeatable},
 };
 use crate::{
     expression::{Decoded, Expression},
@@ -120,18 +120,15 @@ impl Matches {
         let Some(value) = &rule.value else { return as_written };
         // Each of these holds if another reading may give another result.
         let mut doubts = Vec::new();
-        // RE2 matches no invalid UTF-8, so a client could add a byte to evade `.*admin.*`.
         if let Some(Comparison::Regex(source)) = &value.comparison {
-            let is_exact = Expression::parse(source).is_some_and(|it| it.is_exact_beyond_ascii());
-            let readable = if is_exact { "(?s).*" } else { r"[\x00-\x7f]*" };
-            let mut invalid = matcher::header(&rule.name, Some(matcher::regex(readable)));
-            invalid.invert_match = true;
-            doubts.push(Identifier::Header(invalid).into());
+            doubts.push(is_unreliable(&rule.name, source));
         }
         let (name, needs_match) =
             (rule.name.to_ascii_lowercase(), (bound == Bound::AtLeast) != rule.invert);
-        let values =
-            |pattern| Condition::metadata(self.features, REPEATED_HEADERS, [&*name], pattern);
+        let values = |key: &str, pattern| {
+            Condition::metadata(self.features, REPEATED_HEADERS, [&*name, key], pattern)
+        };
+        let text = MatchPattern::StringMatch(matcher::text(value));
         match name.as_str() {
             // Envoy takes the scheme from the client. The application always gets plain HTTP.
             ":scheme" => {
@@ -145,17 +142,44 @@ impl Matches {
             }
             _ if !is_repeatable(rule) => {}
             _ if needs_match => {
-                let text = MatchPattern::StringMatch(matcher::text(value));
-                doubts.extend([text, MatchPattern::BoolMatch(true)].map(|it| values(any_item(it))));
+                doubts.extend(
+                    [text, MatchPattern::BoolMatch(true)].map(|it| values("all", any_item(it))),
+                );
             }
-            // RBAC cannot require a match of all values.
-            _ => doubts.push(values(any_item(MatchPattern::PresentMatch(true)))),
+            // RBAC cannot require a match of all items of a list.
+            _ => {
+                let slots =
+                    (0..=MAX_VALUES).map(|slot| values(&format!("value{slot}"), text.clone()));
+                // No value equals the joined text.
+                let is_possible = !matches!(value.comparison, Some(Comparison::Exact(_)));
+                let all_match =
+                    Condition::all([Condition::Constant(is_possible)].into_iter().chain(slots));
+                let is_repeated = values("all", any_item(MatchPattern::PresentMatch(true)));
+                doubts.push(Condition::all([is_repeated, all_match.negated()]));
+            }
         }
         match bound {
             Bound::AtLeast => Condition::any([as_written].into_iter().chain(doubts)),
             Bound::AtMost => Condition::all([as_written, Condition::any(doubts).negated()]),
         }
     }
+}
+
+/// Holds if RE2 may give a wrong result for the value of the header.
+fn is_unreliable(header: &str, source: &str) -> Condition {
+    let test = |pattern: &str, invert_match| {
+        let mut matcher = matcher::header(header, Some(matcher::regex(pattern)));
+        matcher.invert_match = invert_match;
+        Condition::from(Identifier::Header(matcher))
+    };
+    let may_match = match Expression::parse(source) {
+        Some(it) if it.is_exact_beyond_ascii() => Condition::Constant(false),
+        other => other
+            .and_then(|it| it.widened())
+            .map_or(Condition::Constant(true), |it| test(&it, false)),
+    };
+    // RE2 matches no invalid UTF-8, so a client could add a byte to evade `.*admin.*`.
+    Condition::any([test("(?s).*", true), Condition::all([test(r"[\x00-\x7f]*", true), may_match])])
 }
 
 /// Holds if a reading of the path has the literal start of `rule`.

@@ -2,8 +2,9 @@
 -- luacheck: std luajit, globals Prepare Finish
 
 ---@alias Location {header: string?, parameter: string?, cookie: string?, prefix: string, forward: boolean}
----@alias Provider {name: string, token_header: string, claims_header: string, pads: boolean, locations: Location[]}
+---@alias Provider {name: string, slots: string[], claims_header: string, pads: boolean, locations: Location[]}
 
+local MAX_VALUES = 4 -- as in scripts.rs
 local MAX_TOKENS = 4
 local NOT_ASCII = "[\128-\255]"
 
@@ -62,20 +63,29 @@ local function find_tokens(headers, location, tokens)
   return tokens
 end
 
--- The JWT filter records the claims of only one token, but the application may read any.
+-- The application may read any token, so the JWT filter gets either all different ones or none.
 ---@param provider Provider
----@return string?
-local function only_token(headers, provider)
-  local tokens = {}
+---@return string[]
+local function distinct_tokens(headers, provider)
+  local tokens, seen, distinct = {}, {}, {}
   for _, location in ipairs(provider.locations) do
     find_tokens(headers, location, tokens)
   end
-  for position, token in ipairs(tokens) do
-    if token ~= tokens[1] or position > MAX_TOKENS or not token:find("^[%w_.=-]+$") then
-      return nil
+  for _, token in ipairs(tokens) do
+    if #tokens > MAX_TOKENS or not token:find("^[%w_.=-]+$") then
+      return {}
+    elseif not seen[token] then
+      seen[token], distinct[#distinct + 1] = true, token
     end
   end
-  return tokens[1]
+  return #distinct <= #provider.slots and distinct or {}
+end
+
+---@param provider Provider
+local function clear_slots(headers, provider)
+  for _, name in ipairs(provider.slots) do
+    headers:remove(name)
+  end
 end
 
 -- Applications that use CGI's names read "_" as "-".
@@ -107,21 +117,26 @@ function Prepare(providers, compared, namespace)
   return function(request)
     local headers = request:headers()
     for _, provider in ipairs(providers) do
-      headers:remove(provider.token_header)
+      clear_slots(headers, provider)
       if provider.claims_header ~= "" then
         remove_spellings(headers, provider.claims_header)
       end
-      local token = only_token(headers, provider)
-      if token then
-        headers:add(provider.token_header, token)
+      for slot, token in ipairs(distinct_tokens(headers, provider)) do
+        headers:add(provider.slots[slot], token)
       end
     end
     for _, name in ipairs(compared) do
       if headers:getNumValues(name) > 1 then
         local values = values_of(headers, name)
-        local joined = table.concat(values, ",")
-        values[#values + 1] = joined
-        request:streamInfo():dynamicMetadata():set(namespace, name, joined:find(NOT_ASCII) and { true } or values)
+        local joined, record = table.concat(values, ","), { all = { true } }
+        if not joined:find(NOT_ASCII) then
+          for slot = 1, #values <= MAX_VALUES and MAX_VALUES or 0 do
+            record["value" .. slot] = values[slot] or values[1]
+          end
+          values[#values + 1] = joined
+          record.all, record.value0 = values, joined
+        end
+        request:streamInfo():dynamicMetadata():set(namespace, name, record)
       end
     end
   end
@@ -134,8 +149,11 @@ function Finish(providers)
     local needs_token = (metadata:get("envoy.filters.http.rbac") or {}).shadow_engine_result == "allowed"
     local verified, claims = needs_token and metadata:get("envoy.filters.http.jwt_authn") or {}, {}
     for _, provider in ipairs(providers) do
-      local token = verified[provider.name] and headers:get(provider.token_header)
-      headers:remove(provider.token_header)
+      local token = verified[provider.name] and headers:get(provider.slots[1])
+      if headers:get(provider.slots[2]) and not verified[provider.slots[2]] then
+        token = nil
+      end
+      clear_slots(headers, provider)
       for _, location in ipairs(token and provider.locations or {}) do
         local is_present = #find_tokens(headers, location, {}) > 0
         if is_present and location.parameter then

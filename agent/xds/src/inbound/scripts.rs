@@ -15,14 +15,15 @@ use lictor_rules::stable_hash;
 
 use crate::message::{data, pack};
 
-/// The metadata namespace with a list for each repeated header: its values and their joined text.
-/// `true` stands for a text outside ASCII.
+/// The metadata namespace with a record for each repeated header. Its list `all` has the values and
+/// their joined text, or `true` for text outside ASCII. `value0` to `value4` have the same, if they fit.
 pub(super) const REPEATED_HEADERS: &str = "lictor.repeated_headers";
+pub(super) const MAX_VALUES: usize = 4;
 const LIBRARY: &str = include_str!("scripts.lua");
 
-/// Returns the header that passes a token from the first script to the JWT filter.
-pub(super) fn token_header(provider: &v1::JwtProvider) -> String {
-    format!("x-lictor-jwt-{:016x}", stable_hash(provider.name.as_bytes(), 0))
+/// Returns the headers that pass a provider's first and second token to the JWT filter.
+pub(super) fn token_headers(provider: &str) -> [String; 2] {
+    [1, 2].map(|slot| format!("x-lictor-jwt-{:016x}-{slot}", stable_hash(provider.as_bytes(), 0)))
 }
 
 /// Returns whether the condition compares a header that a request can have several times.
@@ -30,14 +31,15 @@ pub(super) fn is_repeatable(rule: &v1::FieldMatch) -> bool {
     rule.value.is_some() && !rule.name.starts_with(':') && !rule.name.eq_ignore_ascii_case("host")
 }
 
+pub(super) fn compared_headers(policy: &Policy) -> BTreeSet<String> {
+    let permissions = policy.rules.iter().flat_map(|it| &it.http).flat_map(|it| &it.permissions);
+    let conditions = permissions.flat_map(|it| &it.r#match).flat_map(|it| &it.headers);
+    conditions.filter(|it| is_repeatable(it)).map(|it| it.name.to_ascii_lowercase()).collect()
+}
+
 /// Returns the filters that run before and after the intentions.
 pub(super) fn translate(policy: &Policy) -> [Option<Any>; 2] {
-    let permissions = policy.rules.iter().flat_map(|it| &it.http).flat_map(|it| &it.permissions);
-    let compared = permissions
-        .flat_map(|it| &it.r#match)
-        .flat_map(|it| &it.headers)
-        .filter(|it| is_repeatable(it));
-    let compared = BTreeSet::from_iter(compared.map(|it| quote(&it.name.to_ascii_lowercase())));
+    let compared = compared_headers(policy);
     let (providers, has_providers) =
         (table(policy.jwt_providers.iter().map(provider)), !policy.jwt_providers.is_empty());
     let script = |handler: String| {
@@ -51,7 +53,7 @@ pub(super) fn translate(policy: &Policy) -> [Option<Any>; 2] {
         (has_providers || !compared.is_empty()).then(|| {
             script(format!(
                 "Prepare({providers}, {}, {})",
-                table(compared.into_iter()),
+                table(compared.iter().map(|it| quote(it))),
                 quote(REPEATED_HEADERS)
             ))
         }),
@@ -80,9 +82,9 @@ fn provider(provider: &v1::JwtProvider) -> String {
         Some(format!("{{{kind} = {}, prefix = {prefix}, forward = {}}}", quote(&name), it.forward))
     });
     format!(
-        "{{name = {}, token_header = {}, claims_header = {}, pads = {}, locations = {}}}",
+        "{{name = {}, slots = {}, claims_header = {}, pads = {}, locations = {}}}",
         quote(&provider.name),
-        quote(&token_header(provider)),
+        table(token_headers(&provider.name).iter().map(|it| quote(it))),
         quote(&provider.payload_header.to_ascii_lowercase()),
         provider.pad_payload_header,
         table(locations)

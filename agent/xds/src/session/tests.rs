@@ -351,3 +351,48 @@ fn filter_that_an_earlier_stream_may_have_rejected_gets_new_bytes() {
         assert_eq!(sent.value == content.bytes, is_same);
     }
 }
+
+#[test]
+fn intentions_always_have_their_providers() {
+    use lictor_api::mesh::v1::{JwtProvider, jwt_provider::Keys};
+    let mut with_provider = config();
+    let keys = Some(Keys::KeySet("{}".into()));
+    with_provider.policy.jwt_providers.push(JwtProvider {
+        name: "login".into(),
+        keys,
+        ..<_>::default()
+    });
+    let mut envoy = Envoy::connected(translate(&config(), &[]));
+    let mut stages = ["after-intentions", "before-intentions local-jwt-providers", "intentions"]
+        .map(|it| format!("HttpFilter {it}"));
+    assert_eq!(envoy.change(translate(&with_provider, &[])), stages);
+    stages.reverse();
+    assert_eq!(envoy.change(translate(&config(), &[])), stages);
+}
+
+#[test]
+fn partial_updates_send_the_same_as_whole_ones() {
+    use crate::fixtures::{VERSION, upstreams};
+    let mut translator = crate::Translator::new(Some(VERSION));
+    translator.update(Some(&config()), upstreams(&[]));
+    let [mut partial, mut whole] = [(); 2].map(|()| Envoy::connected(translate(&config(), &[])));
+    for (target, is_partial) in [
+        (Some(cluster("api", &[1])), false),
+        (Some(cluster("api", &[1, 2])), true),
+        (Some(cluster("api", &[1, 2])), true),
+        (Some(cluster("other", &[1, 2])), false),
+        (Some(cluster("other", &[2])), true),
+        (Some(cluster("other", &[])), false),
+        (None, false),
+    ] {
+        let declared = Vec::from_iter(target.map(|it| ("api", upstream(it))));
+        let changes = translator.update(None, upstreams(&declared));
+        assert_eq!(changes.is_some(), is_partial);
+        match changes {
+            Some(changes) => partial.session.set_endpoints(changes),
+            None => partial.session.set_resources(translator.resources().unwrap()),
+        }
+        assert_eq!(partial.settle(), whole.change(translate(&config(), &declared)));
+        assert_eq!(partial.held, whole.held);
+    }
+}

@@ -98,10 +98,8 @@ impl Request {
     }
 
     pub(super) fn has_listed_difference(&self) -> bool {
-        let has_two_tokens =
-            matches!(&self.tokens[..], [a, b] if a.is_of_browser == b.is_of_browser);
         let is_ascii = self.headers.iter().all(|it| it.1.is_ascii());
-        self.has_odd_path || !is_ascii || self.has_repeated_header() || has_two_tokens
+        self.has_odd_path || !is_ascii || self.has_repeated_header()
     }
 }
 
