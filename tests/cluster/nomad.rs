@@ -165,19 +165,47 @@ fn envoy_runs_a_transparent_job_with_an_exposed_check() {
     assert_eq!(host.run(&versions), SUPPORTED_ENVOY_VERSIONS[0]);
 }
 
-/// `japan` gets traffic only while its exposed check passes.
-fn check_transparent_job(host: &Host, program: &str) {
-    let sidecar = sidecar_task(&host.machine.dir().join("bin").join(program));
-    let mut japan = task_group(host, "japan", "Japan", &[], &json!({}));
-    japan["Services"][0]["Connect"]["SidecarTask"] = sidecar.clone();
-    japan["Services"][0]["Checks"] = exposed_check();
+#[test]
+fn envoy_sends_an_ip_destination_through_its_gateway() {
+    let envoy = tools::envoy();
+    let network = Network::new();
+    let host = Host::start(&network, false);
+    let program = host.machine.dir().join("bin/envoy");
+    std::fs::copy(envoy, &program).unwrap();
+    let destination = json!({ "Addresses": [ADDRESS], "Port": 8081 });
+    let entry = json!({ "Kind": "service-defaults", "Name": "legacy", "Destination": destination });
+    host.must(&format!("echo '{entry}' | consul config write -"));
+    let mut legacy = task_group(&host, "legacy", "Legacy", &[], &json!({}));
+    (legacy["Services"], legacy["Networks"]) = (json!([]), json!([]));
+    legacy["Tasks"][0]["Config"]["args"][2] = json!("-listen=0.0.0.0:8081");
+    let front = transparent_front(&host, &program, &format!("http://{ADDRESS}:8081"));
+    let terminating = json!({ "Terminating": { "Services": [{ "Name": "legacy" }] } });
+    host.submit(&[legacy, front, gateway_group(&host, "egress", None, terminating)]);
+    for (action, expected) in
+        [("allow", "Hello Legacy"), ("deny", "failed"), ("allow", "Hello Legacy")]
+    {
+        host.must(&format!("consul intention create -replace -{action} front legacy"));
+        host.wait_for(&fetch_front_page_command(), expected);
+    }
+}
+
+fn transparent_front(host: &Host, program: &Path, url: &str) -> Value {
     let transparent =
         json!({ "TransparentProxy": { "UID": NOBODY_USER_ID, "ExcludeInboundPorts": ["http"] } });
-    let mut front =
-        task_group(host, "front", "Hello ", &["http://japan.virtual.consul:80"], &transparent);
+    let mut front = task_group(host, "front", "Hello ", &[url], &transparent);
     publish_port(&mut front);
-    front["Services"][0]["Connect"]["SidecarTask"] = sidecar;
+    front["Services"][0]["Connect"]["SidecarTask"] = sidecar_task(program);
     front["Services"][0]["Connect"]["SidecarTask"]["User"] = json!("nobody");
+    front
+}
+
+/// `japan` gets traffic only while its exposed check passes.
+fn check_transparent_job(host: &Host, program: &str) {
+    let program = host.machine.dir().join("bin").join(program);
+    let mut japan = task_group(host, "japan", "Japan", &[], &json!({}));
+    japan["Services"][0]["Connect"]["SidecarTask"] = sidecar_task(&program);
+    japan["Services"][0]["Checks"] = exposed_check();
+    let front = transparent_front(host, &program, "http://japan.virtual.consul:80");
     host.submit(&[front, japan]);
     host.wait_for(&fetch_front_page_command(), "Hello Japan");
     host.must("consul intention create -deny front japan");
@@ -288,8 +316,7 @@ fn cni_plugin_checks_rules_and_reports_json_errors() {
 
 /// Compares the memory of four idle sidecars with four idle Envoys in the same job.
 ///
-/// PSS divides shared code among the processes, while RSS shows the cost of a single process. Envoy
-/// runs without upstreams, so its numbers are lower bounds.
+/// PSS divides shared code among the processes, while RSS shows the cost of a single process.
 #[test]
 #[ignore = "a measurement: run it with --ignored --nocapture"]
 fn idle_sidecar_memory_beside_envoy() {
@@ -299,13 +326,15 @@ fn idle_sidecar_memory_beside_envoy() {
     let host = Host::start(&network, false);
     let mut groups = Vec::new();
     for number in 0..SIDECAR_COUNT {
-        let mut peer = task_group(&host, &format!("peer{number}"), "", &[], &json!({}));
-        peer["Services"][0]["Connect"]["SidecarTask"] = sidecar_task(&envoy);
         let proxy = upstreams(&[("web0", 5000)]);
+        let mut peer = task_group(&host, &format!("peer{number}"), "", &[], &proxy);
+        peer["Services"][0]["Connect"]["SidecarTask"] = sidecar_task(&envoy);
         groups.extend([peer, task_group(&host, &format!("web{number}"), "", &[], &proxy)]);
     }
     host.submit(&groups);
-    (0..SIDECAR_COUNT).for_each(|number| wait_for_sidecar(&host, &format!("web{number}")));
+    for kind in ["web", "peer"] {
+        (0..SIDECAR_COUNT).for_each(|number| wait_for_sidecar(&host, &format!("{kind}{number}")));
+    }
     let largest_kib = |program: &str, field: &str| {
         let command = format!(
             "for pid in $(pgrep -f '^[^ ]*/{program} -c /run/alloc/'); do \

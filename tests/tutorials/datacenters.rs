@@ -6,6 +6,7 @@ mod ca;
 mod diagnosis;
 mod dns;
 mod entries;
+mod envoy;
 mod member;
 mod outage;
 mod promotion;

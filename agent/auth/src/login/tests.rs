@@ -387,6 +387,11 @@ async fn verifies_service_account_token_with_api_server() {
         assert_eq!(verified.fields, fields);
         assert_eq!(verified.variables["serviceaccount.name"], name);
     }
+    let config = json!({"Host": host.replace("https://", ""), "CACert": certificate.cert.pem(), "ServiceAccountJWT": reviewer});
+    Logins::new(Own::default())
+        .verify(&method("kubernetes", config), &user("web"), &[])
+        .await
+        .unwrap();
     for credential in ["no token".to_owned(), token(json!({})), token(json!({"user": "admin"}))] {
         let refused = logins.verify(&kubernetes, &credential, &[]).await;
         assert!(matches!(refused, Err(LoginError::Refused(_))), "{credential}: {refused:?}");
