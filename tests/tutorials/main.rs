@@ -13,6 +13,7 @@ mod command_line;
 mod config_write;
 mod connect;
 mod datacenters;
+mod default_policy;
 mod diagnosis;
 mod docker;
 mod envoy;

@@ -8,6 +8,7 @@ pub mod auto_join;
 #[cfg(feature = "client")]
 pub mod client;
 pub mod contract;
+pub mod default_policy;
 pub mod duration;
 pub mod envoy_settings;
 pub mod error;

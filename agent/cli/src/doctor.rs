@@ -3,6 +3,7 @@
 mod authority;
 mod bypass;
 mod certificates;
+mod default_policy;
 mod degraded;
 mod elsewhere;
 mod entries;

@@ -153,7 +153,7 @@ fn blocks(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
             ca: "connect.ca_config",
             bootstrap_entries: "config_entries.bootstrap",
         }
-        elsewhere { default_allow, }
+        elsewhere { default_allow, is_default_explicit, }
     }
     compare! { Http(&old.http, &mut new.http) => keys;
         restart { max_header_bytes: "http_config.max_header_bytes", }

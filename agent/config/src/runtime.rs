@@ -329,6 +329,8 @@ pub struct Connect {
     pub ca: BuiltinCaConfig,
     /// Whether to allow connections that match no intention. `key: default_intention_policy`
     pub default_allow: bool,
+    /// False if `default_allow` follows the ACL policy. `key: default_intention_policy`
+    pub is_default_explicit: bool,
     /// Config entries to create if they do not exist. `key: config_entries.bootstrap`
     pub bootstrap_entries: Vec<ConfigEntry>,
 }

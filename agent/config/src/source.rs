@@ -534,7 +534,9 @@ section! {
             connect: ConnectSource { block },
             /// Cluster-wide settings of services, proxies and gateways.
             config_entries: ConfigEntriesSource { block },
-            /// Action for mesh connections that match no intention.
+            /// Action for mesh connections that match no intention. A client agent's `deny` applies to
+            /// its own services. An explicit `allow` on the servers overrides it only if it comes from
+            /// `acl.default_policy`, and the client does not run on Consul's data directory.
             default_intention_policy: Option<String> {
                 default: "`acl.default_policy`", bounds: "`allow` or `deny`", reload: Live,
                 example: r#""deny""#

@@ -105,6 +105,7 @@ impl Mesh {
         Box::pin(async move {
             let slot = self.admission.admit_stream(&request)?;
             let requester = self.admission.identify(&request).await?;
+            let policy = crate::relay::client_policy(request.metadata());
             let mut request = request.into_inner();
             check_upstreams(&request.upstreams)?;
             let found =
@@ -123,7 +124,7 @@ impl Mesh {
                 (Err(status), _) => return Err(status),
             };
             gateway::check_support(&self.agent.store.snapshot(), &target, &request)?;
-            let watch = Watch::new(&self.agent, requester, target, request, slot)?;
+            let watch = Watch::new(&self.agent, requester, target, request, policy, slot)?;
             Ok(Response::new(watch.into_stream(self.shutdown.clone())))
         })
     }

@@ -8,9 +8,10 @@ mod recovery;
 
 use std::{future::ready, sync::Arc};
 
-use futures_util::{FutureExt as _, StreamExt as _};
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture};
 use lictor_api::{
     Secret,
+    default_policy::{DEFAULT_POLICY_KEY, DefaultPolicy},
     mesh::{
         ACL_TOKEN, AUTHORIZATION,
         v1::{
@@ -26,7 +27,10 @@ use lictor_api::{
 use lictor_node::Agent;
 use lictor_transport::{MAX_REQUEST_BYTES, connections::Connection};
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming, metadata::MetadataMap};
+use tonic::{
+    Request, Response, Status, Streaming,
+    metadata::{MetadataMap, MetadataValue},
+};
 
 use super::{ResponseFuture, ResponseStream, recordings::Recordings};
 
@@ -35,6 +39,11 @@ pub(super) struct Relay {
     pub(super) agent: Arc<Agent>,
     pub(super) shutdown: CancellationToken,
     pub(super) recordings: Arc<Recordings>,
+}
+
+/// Reads the result of [`Relay::add_policy`]. It can only restrict, so it needs no proof.
+pub(super) fn client_policy(metadata: &MetadataMap) -> Option<DefaultPolicy> {
+    Some(DefaultPolicy::from_name(metadata.get(DEFAULT_POLICY_KEY)?.to_str().unwrap_or_default()))
 }
 
 impl Relay {
@@ -76,6 +85,17 @@ impl Relay {
         request
     }
 
+    /// Adds this agent's default intention policy to a stream's request. Returns the stream's end:
+    /// a change of the policy, or the shutdown, which an open stream would delay.
+    pub(super) fn add_policy(&self, metadata: &mut MetadataMap) -> BoxFuture<'static, ()> {
+        let (agent, policy) = (self.agent.clone(), self.agent.default_policy());
+        metadata.insert(DEFAULT_POLICY_KEY, MetadataValue::from_static(policy.as_str()));
+        let changed = async move {
+            drop(agent.reloaded.subscribe().wait_for(|()| agent.default_policy() != policy).await);
+        };
+        self.shutdown.clone().run_until_cancelled_owned(changed).map(drop).boxed()
+    }
+
     fn handle_sign(&self, request: Request<SignRequest>) -> ResponseFuture<'_, SignResponse> {
         Box::pin(async move {
             let mut client = self.client().await?;
@@ -100,11 +120,12 @@ impl Relay {
                 message.subject = Some(Subject::ProxyId(id.clone()));
             }
             message.node = self.agent.config.load().node_name.clone();
+            let end = self.add_policy(request.metadata_mut());
             let response = self.client().await?.watch(request).await;
             let response =
                 response.inspect_err(|status| self.forget_if_rejected(&owner, status))?;
             self.accept_stream(&owner).await;
-            Ok(self.record(is_recorded.then_some(owner), response))
+            Ok(self.record(is_recorded.then_some(owner), response, end))
         })
     }
 

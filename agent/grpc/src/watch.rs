@@ -12,7 +12,9 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
-use lictor_api::{mesh::v1::WatchRequest, types::catalog::ServiceKind};
+use lictor_api::{
+    default_policy::DefaultPolicy, mesh::v1::WatchRequest, types::catalog::ServiceKind,
+};
 use lictor_cluster::{
     acl::{self, Acl},
     prepared_query,
@@ -24,7 +26,7 @@ use lictor_mesh::{
     },
     stream::{DeltaEncoder, EncodedWatchResponse},
 };
-use lictor_node::Agent;
+use lictor_node::{Agent, default_policy::default_policy};
 use lictor_runtime::accept::Slot;
 use lictor_server::{
     Server,
@@ -57,7 +59,8 @@ pub(super) struct Watch {
     target: Target,
     request: WatchRequest,
     /// The default intention policy of the last compilation.
-    default_allow: bool,
+    server_policy: DefaultPolicy,
+    client_policy: Option<DefaultPolicy>,
     plan: UpstreamPlan,
     /// Watches the credential, the registration and the inputs of [`proxy::compile`].
     config_inputs: Subscription,
@@ -99,6 +102,7 @@ impl Watch {
         requester: Requester,
         target: Target,
         mut request: WatchRequest,
+        client_policy: Option<DefaultPolicy>,
         slot: Slot,
     ) -> Result<Box<Self>, Status> {
         request.upstreams.shrink_to_fit();
@@ -112,7 +116,8 @@ impl Watch {
             requester,
             target,
             request,
-            default_allow: false,
+            server_policy: agent.default_policy(),
+            client_policy,
             plan: UpstreamPlan::default(),
             config_inputs: Subscription::new(agent.store.clone()),
             upstream_inputs: Subscription::new(agent.store.clone()),
@@ -164,9 +169,7 @@ impl Watch {
                 () = self.config_inputs.changed() => {}
                 () = self.upstream_inputs.changed() => {}
                 // No other reloadable setting affects sidecars.
-                _ = reloaded.wait_for(|_| {
-                    self.agent.config.load().connect.default_allow != self.default_allow
-                }) => {}
+                _ = reloaded.wait_for(|_| self.agent.default_policy() != self.server_policy) => {}
                 () = self.server.wait_for_leader_loss() => {
                     return Err(Status::unavailable("this server has lost contact with the leader"));
                 }
@@ -200,10 +203,9 @@ impl Watch {
     /// the service.
     fn compile_changes(&mut self) -> Result<Option<Compiled>, Status> {
         let (agent, settings) = (&*self.agent, self.agent.config.load());
-        let default_allow =
-            std::mem::replace(&mut self.default_allow, settings.connect.default_allow);
+        let earlier_policy = std::mem::replace(&mut self.server_policy, default_policy(&settings));
         let is_config_outdated =
-            self.config_inputs.take_change() || default_allow != self.default_allow;
+            self.config_inputs.take_change() || earlier_policy != self.server_policy;
         self.upstream_inputs.take_change();
         let (state, remote) = (&agent.store.snapshot(), self.remote_services.snapshot());
         let (mut config_topics, mut upstream_topics) = <(WatchSet, WatchSet)>::default();
@@ -230,7 +232,10 @@ impl Watch {
         };
         let options = CompileOptions {
             datacenter: &settings.datacenter,
-            default_allow: self.default_allow,
+            default_allow: settings.connect.default_allow,
+            is_restricted_by_agent: self
+                .client_policy
+                .is_some_and(|it| it.restricts(self.server_policy)),
             upstreams: &self.request.upstreams,
             find_query: &find_query,
             supports_transparent: self.request.protocol_version >= 2,

@@ -106,7 +106,8 @@ impl XdsServer {
             reporter.submit_refusal(&message).await;
             return Err(Status::failed_precondition(message));
         }
-        let watch = Watch::new(&self.agent, requester, target, capabilities(), slot)?;
+        let policy = crate::relay::client_policy(head.metadata());
+        let watch = Watch::new(&self.agent, requester, target, capabilities(), policy, slot)?;
         let stream = EnvoyStream::new(self.agent.clone(), watch, reporter, opening)?;
         Ok(stream_response(stream.into_responses(self.shutdown.clone())))
     }

@@ -21,6 +21,7 @@ use http::{HeaderName, HeaderValue, Method, StatusCode};
 use lictor_api::{
     NodeName, Secret,
     client::{Answer, ClientError},
+    default_policy::DEFAULT_POLICY_KEY,
     types::{acl::ANONYMOUS_SECRET, rebuild::POSITION_PARAMETER},
     wire,
 };
@@ -279,6 +280,9 @@ async fn forward(
     request.fill_in_agent(own_node);
     if route.fills_in_node && !request.peer.is_forwarded() {
         fill_in_node(&mut request, own_node);
+    }
+    if route.adds_policy && !request.peer.is_forwarded() {
+        request.set_param(DEFAULT_POLICY_KEY, agent.default_policy().as_str());
     }
     let has_token = request.token().is_some_and(|token| !token.is_empty());
     if !has_token

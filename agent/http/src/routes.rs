@@ -46,6 +46,8 @@ pub struct Route {
     pub uses_connect_view: bool,
     /// `Node` in the body defaults to the node of the agent that received the request.
     pub fills_in_node: bool,
+    /// A client agent adds its default intention policy to the query.
+    pub adds_policy: bool,
     /// Responses contain addresses that `translate_wan_addrs` replaces.
     pub has_addresses: bool,
     /// Responses may contain private keys.
@@ -79,6 +81,7 @@ impl Route {
         uses_service_view: false,
         uses_connect_view: false,
         fills_in_node: false,
+        adds_policy: false,
         has_addresses: false,
         has_secrets: false,
         issues_token: false,

@@ -161,6 +161,8 @@ pub struct CompileOptions<'a> {
     pub datacenter: &'a str,
     /// Whether a connection is allowed if no intention matches.
     pub default_allow: bool,
+    /// Whether the proxy's client agent denies such connections to its own services.
+    pub is_restricted_by_agent: bool,
     /// Upstreams from the proxy's flags or annotations, in addition to the registered ones.
     pub upstreams: &'a [UpstreamRequest],
     pub find_query: FindQuery<'a>,
@@ -295,6 +297,12 @@ fn has_outbound_http_rules(entries: &ConfigEntries, upstreams: &ProxyUpstreams) 
         || upstreams.transparent.iter().any(TransparentListener::reaches_router_or_splitter)
 }
 
+impl CompileOptions<'_> {
+    const fn admits_by_default(self) -> bool {
+        self.default_allow && !self.is_restricted_by_agent
+    }
+}
+
 /// Compiles the authorization policy and the HTTP settings.
 fn compile_inbound_rules(
     state: &State,
@@ -303,7 +311,7 @@ fn compile_inbound_rules(
     options: CompileOptions<'_>,
 ) -> (Policy, RequestHandling) {
     let (entries, service) = (&state.config_entries, subject.service());
-    let mut policy = Policy::compile(state, topics, service, options.default_allow);
+    let mut policy = Policy::compile(state, topics, service, options.admits_by_default());
     if !options.supports_namespace_wildcards {
         policy.expand_namespace_wildcards(state, topics);
     }

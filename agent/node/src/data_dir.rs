@@ -17,6 +17,7 @@ use lictor_runtime::files::{
     create_private_directory, create_private_file, make_private, write_atomically,
 };
 
+pub(crate) use takeover::is_taken_over;
 pub use takeover::state_directory;
 
 /// The files and subdirectories that the agent owns in the data directory. The agent never changes

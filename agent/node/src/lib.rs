@@ -43,6 +43,7 @@ use crate::events::Events;
 pub mod certificates;
 pub mod data_dir;
 mod datacenters;
+pub mod default_policy;
 pub mod events;
 pub mod gauges;
 mod kubernetes;
@@ -244,6 +245,7 @@ impl Agent {
         self.acl.reload(&config);
         self.config.store(config);
         self.reloaded.send_replace(());
+        Box::pin(self.announce_default_policy()).await;
         if !restart_required.is_empty() {
             let keys = restart_required.join(", ");
             tracing::warn!(target: "agent", keys, "changed keys were not applied; restart the agent to apply them");

@@ -19,6 +19,7 @@ use std::{
 use lictor_api::{
     CONSUL_VERSION,
     contract::{ROLE_CLIENT, ROLE_SERVER, TAG_ROLE},
+    default_policy::DEFAULT_POLICY_KEY,
 };
 use lictor_config::{RuntimeConfig, runtime::JoinPool};
 use lictor_membership::{
@@ -293,7 +294,7 @@ fn pool_timing(config: &RuntimeConfig, profile: Profile) -> Timing {
 }
 
 /// Returns the gossip tags of this agent. COMPAT: names and values are Consul's, except for the
-/// `lictor` tag.
+/// `lictor` tag and the intention policy.
 pub fn tags(config: &RuntimeConfig, node_id: &str) -> BTreeMap<String, String> {
     let mut tags: BTreeMap<&str, String> = BTreeMap::from([
         ("dc", config.datacenter.clone()),
@@ -308,6 +309,7 @@ pub fn tags(config: &RuntimeConfig, node_id: &str) -> BTreeMap<String, String> {
         // `build` holds the emulated Consul version, so it cannot show the progress of an upgrade.
         ("lictor", env!("CARGO_PKG_VERSION").to_owned()),
         ("acls", u8::from(config.acl.enabled).to_string()),
+        (DEFAULT_POLICY_KEY, crate::default_policy::default_policy(config).as_str().to_owned()),
     ]);
     if config.server {
         tags.extend([

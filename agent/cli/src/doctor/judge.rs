@@ -10,7 +10,7 @@ use lictor_api::{
 };
 
 use super::{
-    authority, certificates, degraded, entries, envoy,
+    authority, certificates, default_policy, degraded, entries, envoy,
     facts::{AgentSelf, DnsProbe, DoctorFacts, gossip_address},
     gateways, rebuild, traffic,
 };
@@ -119,6 +119,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         findings.extend(server_health_findings(facts));
     }
     findings.extend(failed_member_findings(facts));
+    findings.extend(facts.members.as_deref().ok().and_then(default_policy::finding));
     let (replication, other_datacenters) = facts.federation.findings();
     findings.extend(replication);
     findings.extend(envoy::findings(&facts.envoy_problems));
@@ -561,7 +562,7 @@ fn disk_space_finding(own: &AgentSelf) -> Option<Finding> {
     Some(Finding::new(verdict, "disk", format!("low disk space: {text}"), mend))
 }
 
-fn is_server(member: &Member) -> bool {
+pub(super) fn is_server(member: &Member) -> bool {
     member.tags.get(TAG_ROLE).is_some_and(|role| role == ROLE_SERVER)
 }
 

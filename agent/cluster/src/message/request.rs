@@ -269,8 +269,16 @@ impl Request {
 
     /// Overrides the datacenter that the client requested.
     pub fn set_datacenter(&mut self, name: &str) {
-        let named = format!("dc={}", utf8_percent_encode(name, QUERY_ESCAPE_SET));
-        let mut pairs = self.query_pairs_excluding(&["dc", "datacenter"]);
+        self.replace_params(&["dc", "datacenter"], name);
+    }
+
+    pub fn set_param(&mut self, name: &str, value: &str) {
+        self.replace_params(&[name], value);
+    }
+
+    fn replace_params(&mut self, spellings: &[&str], value: &str) {
+        let named = format!("{}={}", spellings[0], utf8_percent_encode(value, QUERY_ESCAPE_SET));
+        let mut pairs = self.query_pairs_excluding(spellings);
         pairs.push(&named);
         let query = pairs.join("&");
         self.set_query(&query);

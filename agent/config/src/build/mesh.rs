@@ -41,6 +41,10 @@ pub(super) fn connect(
         ca_encryption_key_file: config.ca_encryption_key_file.as_ref().map(PathBuf::from),
         ca: ca.with_written(written),
         default_allow,
+        is_default_explicit: source
+            .default_intention_policy
+            .as_ref()
+            .is_some_and(|it| !it.is_empty()),
         bootstrap_entries: entries(&source.config_entries.bootstrap)?,
     })
 }

@@ -104,11 +104,11 @@ impl Relay {
         &self,
         owner: Option<Owner>,
         response: Response<Streaming<WatchResponse>>,
+        end: impl Future<Output = ()> + Send + 'static,
     ) -> Response<ResponseStream<WatchResponse>> {
         let (cluster_id, updates) =
             (response.metadata().get(CLUSTER_ID).cloned(), response.into_inner());
-        // An open stream would delay the shutdown, and with it an upgrade.
-        let updates = updates.take_until(self.shutdown.clone().cancelled_owned());
+        let updates = updates.take_until(end);
         let mut metadata = MetadataMap::new();
         if let Some(id) = &cluster_id {
             metadata.insert(CLUSTER_ID, id.clone());

@@ -26,7 +26,7 @@ fn web_service_watch(agent: &Arc<Agent>, requester: Requester) -> Box<MeshUpdate
         .try_take_connection_slot(Ipv4Addr::LOCALHOST.into())
         .unwrap();
     let target = Target::Service("web".to_owned());
-    MeshUpdates::new(Watch::new(agent, requester, target, request, slot).unwrap())
+    MeshUpdates::new(Watch::new(agent, requester, target, request, None, slot).unwrap())
 }
 
 async fn local_watch(agent: &Arc<Agent>) -> Box<MeshUpdates> {

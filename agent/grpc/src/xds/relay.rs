@@ -39,7 +39,8 @@ pub(super) async fn forward(
     body: Body,
 ) -> Result<http::Response<Body>, Status> {
     let Opening { node, first, rest } = Opening::read(body).await?;
-    let (credentials, ..) = relay.prepare_forwarded_request(head).into_parts();
+    let (mut credentials, ..) = relay.prepare_forwarded_request(head).into_parts();
+    let end = relay.add_policy(&mut credentials);
     let watch = WatchRequest { subject: Some(Subject::ProxyId(node.id)), ..<_>::default() };
     let owner = relay.owner(&credentials, &watch)?;
     let recorder = relay.may_record(&credentials).then(|| {
@@ -78,8 +79,7 @@ pub(super) async fn forward(
         relay.accept_stream(&owner),
         Box::pin(replay::keep_proxy_defaults(relay, credentials))
     );
-    let (shutdown, relay, owner) =
-        (relay.shutdown.clone().cancelled_owned(), relay.clone(), owner.clone());
+    let (relay, owner) = (relay.clone(), owner.clone());
     let responses = responses.map(move |response| {
         let response = response.inspect_err(|status| relay.forget_if_rejected(&owner, status))?;
         if let Some(recorder) = &recorder {
@@ -92,7 +92,7 @@ pub(super) async fn forward(
         }
         Ok(response.into())
     });
-    Ok(stream_response(responses.take_until(shutdown).boxed()))
+    Ok(stream_response(responses.take_until(end).boxed()))
 }
 
 fn record_request(recorder: Option<&Recorder>, bytes: Bytes) -> Result<Bytes, Status> {

@@ -72,7 +72,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/agent/check/update/" [agent_local] { PUT agent::checks::update }
     "/v1/agent/check/warn/" [agent_local] { PUT agent::checks::mark_check_warning }
     "/v1/agent/checks" [agent_local] { GET agent::checks::list }
-    "/v1/agent/connect/authorize" { POST connect::agent::authorize }
+    "/v1/agent/connect/authorize" [adds_policy] { POST connect::agent::authorize }
     "/v1/agent/connect/ca/leaf/" [has_secrets] { GET connect::agent::get_leaf_certificate }
     "/v1/agent/connect/ca/roots" [is_public] { GET connect::ca::get_ca_roots }
     "/v1/agent/force-leave/" [agent_local] { PUT agent::members::force_leave }

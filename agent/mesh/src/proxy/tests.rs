@@ -56,6 +56,7 @@ const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     remote: None,
     datacenter: "dc1",
     default_allow: true,
+    is_restricted_by_agent: false,
     upstreams: &[],
     find_query: &find_query,
     supports_transparent: true,

@@ -38,6 +38,10 @@ pub fn state_directory(data_dir: &Path) -> PathBuf {
     if state.is_dir() { state } else { data_dir.to_owned() }
 }
 
+pub(crate) fn is_taken_over(config: &RuntimeConfig) -> bool {
+    config.data_dir.as_ref().is_some_and(|it| it.ends_with(STATE_DIRECTORY))
+}
+
 /// Converts the state in `dir` if it belongs to a Consul agent and has not been converted yet.
 pub(super) fn take_over_if_needed(dir: &Path, config: &RuntimeConfig) -> Result<(), DataDirError> {
     let is_converted = dir.join(STATE_DIRECTORY).is_dir();

@@ -102,6 +102,10 @@ Examples:
 impl TakeOverCommand {
     fn consul_client(&self, stale: bool) -> anyhow::Result<Client> {
         let config = self.api.config()?;
+        if let Some(path) = &self.consul_token_file {
+            path.metadata()
+                .with_context(|| format!("Error reading -consul-token-file {path:?}"))?;
+        }
         let token = self.consul_token_file.clone().map_or(config.token, Token::AclFile);
         Ok(Client::new(Config { address: self.consul_addr.clone(), token, stale, ..config })?)
     }
@@ -132,11 +136,6 @@ impl TakeOverCommand {
         let weaker = inspect::report_import(&report).err().filter(|_| !self.accept_weaker_security);
         problems.extend(weaker.map(|it| it.to_string()));
         ensure!(problems.is_empty(), "{}", problems.join("\n"));
-        if !old.debug_config.denies_calls() {
-            print_line(
-                "    Mesh calls are allowed by default. If Consul's client agents deny them, set that policy on all servers first.",
-            );
-        }
         if preconditions::has_gateways(&trial.state) {
             print_line(
                 "    Gateways on Envoy will get no more updates. Restart each one after its agent.",

@@ -2,6 +2,7 @@
 
 use lictor_api::{
     ServiceName, SpiffeId,
+    default_policy::{DEFAULT_POLICY_KEY, DefaultPolicy},
     query::QueryMeta,
     types::connect::{AuthorizeRequest, AuthorizeResponse},
 };
@@ -53,7 +54,9 @@ pub(crate) async fn authorize(cx: Context, request: Request) -> Result<Response,
         let reason = format!("Identity from an external trust domain: {}", id.trust_domain());
         return Response::json(&AuthorizeResponse { authorized: false, reason });
     }
-    let default_allow = cx.agent.config.load().connect.default_allow;
+    let client_policy = request.param(DEFAULT_POLICY_KEY).map(DefaultPolicy::from_name);
+    let default_allow = cx.agent.config.load().connect.default_allow
+        && !client_policy.is_some_and(|it| it.restricts(cx.agent.default_policy()));
     cx.agent.wait_for_complete_state().await?;
     let state = cx.server()?.store().snapshot();
     cx.agent.require_intentions(&state)?;

@@ -66,7 +66,7 @@ pub(super) fn compile(
         let settings = check_link(name, options.viewer, served).and_then(|()| {
             let tls = origin_tls(listing)?;
             served += 1;
-            Ok(compile_settings(state, topics, name, tls, listing, options.default_allow))
+            Ok(compile_settings(state, topics, name, tls, listing, options.admits_by_default()))
         });
         services.push(LinkedService { name: name.to_owned(), settings });
     }
