@@ -58,6 +58,11 @@ fn each_provider_follows_only_its_own_keys() {
         }
     }
 
+    // A request can overtake the first download. Its keys expire, unlike those of a refresh.
+    let downloads =
+        || pair.mesh.admin_of("api-1").outcome("GET /stats?filter=jwks_fetch_success", &[]);
+    let before = downloads();
+    eventually("a refresh of the keys", || (downloads() != before).then_some(()));
     drop(key_server);
     fs::write(&file, new.key_set().to_string()).unwrap();
     // The file is read again only after the remote keys have expired.
