@@ -6,7 +6,7 @@ mod expose;
 mod external_authorization;
 pub(crate) mod filters;
 mod intentions;
-mod jwt;
+pub(crate) mod jwt;
 mod matches;
 mod name_pattern;
 mod requests;

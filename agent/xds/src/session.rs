@@ -7,6 +7,7 @@
 //! newest resources in fewer responses, and nothing is queued.
 
 mod channel;
+mod filter_order;
 mod listeners;
 
 use std::{
@@ -25,7 +26,7 @@ use self::{
     listeners::Listeners,
 };
 use crate::{
-    inbound::filters,
+    inbound::{filters, jwt::is_refresh_cluster},
     request::Request,
     resource::{EndpointChanges, Input, Kind, Problem, Resource, Resources},
 };
@@ -197,7 +198,7 @@ impl Session {
                 return None;
             }
             Kind::Cluster if !batch.removed.is_empty() && !self.are_routes_current(resources) => {
-                batch.removed.clear();
+                batch.removed.retain(|name| is_refresh_cluster(name));
             }
             Kind::Listener | Kind::Routes
                 if batch.items.iter().any(|item| item.resource.needs_clusters())
@@ -214,19 +215,6 @@ impl Session {
         channel.isolate_suspect(&mut batch);
         let is_awaited = kind.is_wildcard() && !channel.has_responded();
         (is_awaited || !batch.is_empty()).then_some(batch)
-    }
-
-    /// Envoy serves requests while it applies the filters of one response, in any order. So the
-    /// intentions follow their new inputs, and precede the removal of old ones.
-    fn order_filters(&self, resources: &Resources, batch: &mut Batch) {
-        let (Some(old), Some(new)) = (&self.inputs, resources.inputs()) else { return };
-        let stages = batch.items.iter().map(|item| filters::stage(&item.resource));
-        let next = match (old.is_subset(new), new.is_subset(old)) {
-            (true, false) => stages.min(),
-            (false, true) => stages.max(),
-            _ => return,
-        };
-        batch.items.retain(|item| Some(filters::stage(&item.resource)) == next);
     }
 
     fn is_current(&self, resources: &Resources, kind: Kind) -> bool {

@@ -35,6 +35,7 @@ use crate::{
 
 /// The last of the filters that apply the intentions.
 pub(super) const AFTER_INTENTIONS: &str = "after-intentions";
+pub(crate) const REMOTE_PROVIDERS: &str = "remote-jwt-providers";
 /// `proxy-defaults` and `service-defaults` can each add one service without a new listener.
 const MIN_AUTHORIZATION_FILTERS: usize = 2;
 
@@ -63,7 +64,7 @@ pub(super) fn translate(
             reads_files,
             ..resource("local-jwt-providers", true, jwt::translate_providers(&local, group))
         },
-        resource("remote-jwt-providers", true, jwt::translate_providers(&remote, group)),
+        resource(REMOTE_PROVIDERS, true, jwt::translate_providers(&remote, group)),
         Resource {
             inputs: Some(Arc::new(inputs.collect())),
             ..resource("intentions", false, [intentions])

@@ -3,6 +3,10 @@
 //! The JWT filter rejects nothing. It records the claims of each valid token, and the RBAC filter
 //! then requires them. Without the JWT filter, all requests that need a token are denied. The
 //! [scripts](super::scripts) find the tokens beforehand, and remove them afterwards.
+//!
+//! INVARIANT: a replaced filter runs no background download. Its last request destroys it on a worker
+//! thread, and cancelling a download there crashes Envoy. So each version of the filter has its own
+//! refresh clusters, which are removed first.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -35,13 +39,15 @@ use crate::{
     cluster, matcher,
     message::{data, http_uri, millis, number, pack, socket_address},
     request::Features,
-    resource::Group,
+    resource::{Content, Group},
     routes::all_requests,
     tls,
 };
 
 /// The metadata namespace of the verified claims.
 const CLAIMS_NAMESPACE: &str = "envoy.filters.http.jwt_authn";
+/// The name of a service or an upstream cannot start like this.
+const REFRESH_CLUSTER_PREFIX: &str = "#jwt-refresh:";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The root certificates on Debian, Ubuntu, Alpine and in Envoy's image. Envoy has no default, and
 /// verifies nothing without a file.
@@ -51,14 +57,22 @@ const MAX_COMBINED_PROVIDERS: usize = 5;
 /// Bounds the size of the fallbacks, which is quadratic.
 const MAX_ISOLATED_PROVIDERS: usize = 32;
 
+struct KeySources {
+    on_demand: JwksSourceSpecifier,
+    /// Only with background downloads does Envoy keep its keys while their server is down.
+    refreshed: Option<JwksSourceSpecifier>,
+}
+
 /// Returns the settings of a JWT filter, and then its fallbacks with fewer and fewer providers.
 /// Envoy rejects the whole filter for one unusable key set. Adds the clusters of remote key sets to
 /// `group`.
 pub(super) fn translate_providers(providers: &[&v1::JwtProvider], group: &mut Group) -> Vec<Any> {
+    let version =
+        Content::new(providers.iter().flat_map(|it| it.encode_to_vec()).collect()).version;
     let mut usable = Vec::new();
     for provider in providers {
-        match translate_keys(provider, group) {
-            Some(keys) => usable.push(translate_provider(provider, keys)),
+        match translate_keys(provider, &version, group) {
+            Some(keys) => usable.push((provider, keys)),
             None => group.report(format!(
                 "the jwt-provider {:?} accepts no token: its URI is invalid",
                 provider.name
@@ -73,17 +87,24 @@ pub(super) fn translate_providers(providers: &[&v1::JwtProvider], group: &mut Gr
     let without = |omitted: u64| {
         let kept =
             (0..).zip(&usable).filter(|(position, _)| omitted.unbounded_shr(*position) & 1 == 0);
-        filter(kept.flat_map(|(_, slots)| slots))
+        // A fallback is replaced at each retry.
+        filter(
+            kept.flat_map(|(_, (provider, keys))| translate_provider(provider, keys, omitted == 0)),
+        )
     };
     omissions.into_iter().filter_map(without).collect()
 }
 
-fn filter<'a>(providers: impl Iterator<Item = &'a JwtProvider>) -> Option<Any> {
+pub(crate) fn is_refresh_cluster(name: &str) -> bool {
+    name.starts_with(REFRESH_CLUSTER_PREFIX)
+}
+
+fn filter(providers: impl Iterator<Item = JwtProvider>) -> Option<Any> {
     let (mut encoded, mut requirements) = (Vec::new(), Vec::new());
     for provider in providers {
         let name = provider.payload_in_metadata.clone();
         // Each provider is a message of its own, because a map would encode in random order.
-        let providers = HashMap::from([(name.clone(), provider.clone())]);
+        let providers = HashMap::from([(name.clone(), provider)]);
         encoded.extend(JwtAuthentication { providers, ..Default::default() }.encode_to_vec());
         let choices =
             [RequiresType::ProviderName(name), RequiresType::AllowMissingOrFailed(Empty {})];
@@ -132,14 +153,18 @@ fn requirement(requires_type: RequiresType) -> JwtRequirement {
 }
 
 /// Envoy records the claims of only one token for each provider, so a second token has its own.
-fn translate_provider(provider: &v1::JwtProvider, keys: JwksSourceSpecifier) -> [JwtProvider; 2] {
+fn translate_provider(
+    provider: &v1::JwtProvider,
+    keys: &KeySources,
+    refreshes: bool,
+) -> [JwtProvider; 2] {
     let [first_header, second_header] = token_headers(&provider.name);
     let only = |name| vec![JwtHeader { name, value_prefix: String::new() }];
     let cache = JwtCacheConfig { jwt_cache_size: provider.cache_size, ..Default::default() };
-    let first = JwtProvider {
+    let mut first = JwtProvider {
         issuer: provider.issuer.clone(),
         audiences: provider.audiences.clone(),
-        jwks_source_specifier: Some(keys),
+        jwks_source_specifier: Some(keys.on_demand.clone()),
         from_headers: only(first_header),
         forward: true,
         payload_in_metadata: provider.name.clone(),
@@ -148,30 +173,41 @@ fn translate_provider(provider: &v1::JwtProvider, keys: JwksSourceSpecifier) -> 
         jwt_cache_config: Some(cache),
         ..JwtProvider::default()
     };
-    let mut second = JwtProvider {
+    let second = JwtProvider {
         from_headers: only(second_header.clone()),
         payload_in_metadata: second_header,
         ..first.clone()
     };
     // Second tokens are rare, so their keys are downloaded on demand.
-    if let Some(JwksSourceSpecifier::RemoteJwks(remote)) = &mut second.jwks_source_specifier {
-        remote.async_fetch = None;
+    if let Some(refreshed) = keys.refreshed.as_ref().filter(|_| refreshes) {
+        first.jwks_source_specifier = Some(refreshed.clone());
     }
     [first, second]
 }
 
-fn translate_keys(provider: &v1::JwtProvider, group: &mut Group) -> Option<JwksSourceSpecifier> {
-    let local = |specifier| Some(JwksSourceSpecifier::LocalJwks(data(specifier)));
+fn translate_keys(
+    provider: &v1::JwtProvider,
+    version: &str,
+    group: &mut Group,
+) -> Option<KeySources> {
+    let local = |it| {
+        Some(KeySources { on_demand: JwksSourceSpecifier::LocalJwks(data(it)), refreshed: None })
+    };
     let remote = match provider.keys.as_ref()? {
         Keys::KeySet(json) => return local(Specifier::InlineString(json.clone())),
         Keys::KeySetFile(path) => return local(Specifier::Filename(path.clone())),
         Keys::RemoteKeySet(remote) => remote,
     };
     let cluster_name = format!("jwt-provider:{}:keys", provider.name);
-    let mut resource = cluster::resource(&key_set_cluster(&cluster_name, remote)?);
-    // The previous version of a rejected cluster would keep an issuer that is no longer trusted.
-    resource.fallbacks.push(None);
-    group.add(resource);
+    let refresh_name = format!("{REFRESH_CLUSTER_PREFIX}{}:{version}", provider.name);
+    let plain = key_set_cluster(&cluster_name, remote)?;
+    let refresh =
+        Cluster { alt_stat_name: cluster_name.clone(), ..key_set_cluster(&refresh_name, remote)? };
+    for mut resource in [&plain, &refresh].map(cluster::resource) {
+        // The previous version of a rejected cluster would keep an issuer that is no longer trusted.
+        resource.fallbacks.push(None);
+        group.add(resource);
+    }
     let retry_back_off = (remote.retry_base_interval_ms > 0).then(|| BackoffStrategy {
         base_interval: millis(remote.retry_base_interval_ms),
         max_interval: millis(remote.retry_max_interval_ms)
@@ -182,17 +218,21 @@ fn translate_keys(provider: &v1::JwtProvider, group: &mut Group) -> Option<JwksS
         retry_back_off,
         ..Default::default()
     };
-    Some(JwksSourceSpecifier::RemoteJwks(RemoteJwks {
-        http_uri: http_uri(
-            remote.url.clone(),
-            &cluster_name,
-            or_default(remote.request_timeout_ms),
-        ),
-        cache_duration: millis(remote.cache_duration_ms).filter(|_| remote.cache_duration_ms > 0),
-        // Only then does Envoy keep its keys while downloads fail. The listener must not wait.
-        async_fetch: Some(JwksAsyncFetch { fast_listener: true, ..Default::default() }),
-        retry_policy: (remote.max_retries > 0).then_some(retries),
-    }))
+    let source = |cluster: &str, async_fetch| {
+        JwksSourceSpecifier::RemoteJwks(RemoteJwks {
+            http_uri: http_uri(remote.url.clone(), cluster, or_default(remote.request_timeout_ms)),
+            cache_duration: millis(remote.cache_duration_ms)
+                .filter(|_| remote.cache_duration_ms > 0),
+            async_fetch,
+            retry_policy: (remote.max_retries > 0).then(|| retries.clone()),
+        })
+    };
+    // The listener must not wait for a key server.
+    let background = JwksAsyncFetch { fast_listener: true, ..Default::default() };
+    Some(KeySources {
+        on_demand: source(&cluster_name, None),
+        refreshed: Some(source(&refresh_name, Some(background))),
+    })
 }
 
 fn key_set_cluster(name: &str, remote: &v1::RemoteKeySet) -> Option<Cluster> {

@@ -15,6 +15,7 @@ use lictor_api::{
 
 use super::listeners::is_version_of_consul;
 use crate::{
+    inbound::filters::REMOTE_PROVIDERS,
     recording::original_version,
     request::Request,
     resource::{Content, Kind, Problem, Resource},
@@ -187,7 +188,8 @@ impl Channel {
             let may_repeat = resource.reads_files
                 || choice > 0
                 || self.suspects.contains(name)
-                || self
+                // A mark would replace that filter without removing its refresh clusters.
+                || name != REMOTE_PROVIDERS && self
                     .earlier_versions
                     .get(name)
                     .is_some_and(|it| original_version(it) != resource.content.version);

@@ -396,3 +396,27 @@ fn partial_updates_send_the_same_as_whole_ones() {
         assert_eq!(partial.held, whole.held);
     }
 }
+
+#[test]
+fn background_downloads_end_before_their_filter_is_replaced() {
+    use lictor_api::mesh::v1::{JwtProvider, RemoteKeySet, jwt_provider::Keys};
+    let with_issuer = |issuer: &str| {
+        let (mut config, url) = (config(), "http://127.0.0.1:1/keys".to_owned());
+        let keys = Some(Keys::RemoteKeySet(RemoteKeySet { url, ..<_>::default() }));
+        config.policy.jwt_providers.push(JwtProvider {
+            issuer: issuer.into(),
+            keys,
+            ..<_>::default()
+        });
+        translate(&config, &[])
+    };
+    let mut envoy = Envoy::connected(with_issuer("a"));
+    for next in [with_issuer("b"), translate(&config(), &[])] {
+        envoy.session.set_resources(next);
+        let (kind, clusters) = envoy.next().unwrap();
+        assert!(matches!(&clusters.removed_resources[..], [name] if is_refresh_cluster(name)));
+        assert!(!envoy.settle().concat().contains(filters::REMOTE_PROVIDERS));
+        envoy.answer(kind, &clusters);
+        assert!(envoy.settle()[0].contains(filters::REMOTE_PROVIDERS));
+    }
+}
