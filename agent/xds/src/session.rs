@@ -198,7 +198,10 @@ impl Session {
                 return None;
             }
             Kind::Cluster if !batch.removed.is_empty() && !self.are_routes_current(resources) => {
-                batch.removed.retain(|name| is_refresh_cluster(name));
+                // The old filter keeps its downloads until the new one can follow at once.
+                let is_prepared = self.channel(Kind::HttpFilter).can_send()
+                    && batch.items.iter().all(|it| !is_refresh_cluster(&it.resource.name));
+                batch.removed.retain(|name| is_prepared && is_refresh_cluster(name));
             }
             Kind::Listener | Kind::Routes
                 if batch.items.iter().any(|item| item.resource.needs_clusters())

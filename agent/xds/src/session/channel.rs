@@ -104,6 +104,10 @@ impl Channel {
         self.rejected.values().map(|rejected| &rejected.problem)
     }
 
+    pub(super) fn is_removing(&self, name: &String) -> bool {
+        self.in_flight.as_ref().is_some_and(|(_, batch)| batch.removed.contains(name))
+    }
+
     pub(super) fn name_bytes(&self) -> usize {
         let versions = self
             .versions

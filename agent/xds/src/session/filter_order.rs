@@ -38,9 +38,12 @@ impl Session {
     }
 
     fn has_outdated_refresh_clusters(&self, resources: &Resources) -> bool {
-        let clusters =
-            self.channel(Kind::Cluster).changes(Kind::Cluster, resources.of(Kind::Cluster));
+        let channel = self.channel(Kind::Cluster);
+        let clusters = channel.changes(Kind::Cluster, resources.of(Kind::Cluster));
         let added = clusters.items.iter().map(|it| &it.resource.name);
-        added.chain(&clusters.removed).any(|name| is_refresh_cluster(name))
+        // Envoy removes a cluster before it reads the next response.
+        let kept =
+            clusters.removed.iter().filter(|it| is_refresh_cluster(it) && !channel.is_removing(it));
+        added.chain(kept).any(|name| is_refresh_cluster(name))
     }
 }

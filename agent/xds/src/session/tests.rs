@@ -411,12 +411,16 @@ fn background_downloads_end_before_their_filter_is_replaced() {
         translate(&config, &[])
     };
     let mut envoy = Envoy::connected(with_issuer("a"));
-    for next in [with_issuer("b"), translate(&config(), &[])] {
+    for (next, removals) in [(with_issuer("b"), &[0, 1][..]), (translate(&config(), &[]), &[1])] {
+        let version = next.of(Kind::HttpFilter)[filters::REMOTE_PROVIDERS].content.version.clone();
         envoy.session.set_resources(next);
-        let (kind, clusters) = envoy.next().unwrap();
-        assert!(matches!(&clusters.removed_resources[..], [name] if is_refresh_cluster(name)));
-        assert!(!envoy.settle().concat().contains(filters::REMOTE_PROVIDERS));
-        envoy.answer(kind, &clusters);
-        assert!(envoy.settle()[0].contains(filters::REMOTE_PROVIDERS));
+        for count in removals {
+            let (kind, clusters) = envoy.next().unwrap();
+            assert_eq!((kind, clusters.removed_resources.len()), (Kind::Cluster, *count));
+            assert!(clusters.removed_resources.iter().all(|it| is_refresh_cluster(it)));
+            assert_eq!(envoy.settle().concat().contains(filters::REMOTE_PROVIDERS), *count > 0);
+            envoy.answer(kind, &clusters);
+        }
+        assert_eq!(envoy.version_of(Kind::HttpFilter, filters::REMOTE_PROVIDERS), Some(&version));
     }
 }
