@@ -44,6 +44,13 @@ fn check_reloads(envoy: Option<PathBuf>) {
             let findings = server.cli(&["doctor"]);
             (text(&findings).contains("client agents deny them") == denies).then_some(())
         });
+        let query = "source=web&destination=api";
+        let explanation = server.get_json(&format!("/v1/internal/explain?{query}"));
+        assert_eq!(explanation["Routes"][0]["Splits"][0]["Decision"]["Allowed"], !denies);
+        assert_eq!(
+            server.get_json(&format!("/v1/connect/intentions/check?{query}"))["Allowed"],
+            !denies
+        );
     }
 }
 

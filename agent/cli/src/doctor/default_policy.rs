@@ -20,11 +20,10 @@ pub(super) fn finding(members: &[Member]) -> Option<Finding> {
         clients.iter().filter(|client| servers.iter().any(|server| client.1.restricts(server.1)));
     let first = &stricter.next()?.0.name;
     let text = format!(
-        "the servers allow calls without an intention, but {} of {} client agents deny them, such as {first}; \
-         explain and intention check show only the servers' policy",
+        "the servers allow calls without an intention, but {} of {} client agents deny them, such as {first}",
         1 + stricter.count(),
         clients.len()
     );
     let fix = "set the same default_intention_policy on all agents, and reload them";
-    Some(Finding::new(Verdict::Warning, "default policy", text, fix))
+    Some(Finding::new(Verdict::Warning, "intentions", text, fix))
 }
