@@ -562,7 +562,7 @@ fn disk_space_finding(own: &AgentSelf) -> Option<Finding> {
     Some(Finding::new(verdict, "disk", format!("low disk space: {text}"), mend))
 }
 
-pub(super) fn is_server(member: &Member) -> bool {
+fn is_server(member: &Member) -> bool {
     member.tags.get(TAG_ROLE).is_some_and(|role| role == ROLE_SERVER)
 }
 
