@@ -23,6 +23,7 @@ pub(crate) fn start_nginx(dir: &Path) -> (Process, [u16; 3]) {
         r#"daemon off; master_process off; pid pid; events {{ worker_connections 2000; }}
         http {{
           access_log off; absolute_redirect off; {temporary}
+          send_timeout 10m; # A slow reader can wait for its turn longer than the default minute.
           server {{
             listen 127.0.0.1:{http1} sndbuf=32k; listen 127.0.0.1:{http2} http2;
             root files; gzip on; gzip_types text/plain; dav_methods PUT; client_max_body_size 4m;
