@@ -39,8 +39,9 @@ pub(super) async fn forward(
     body: Body,
 ) -> Result<http::Response<Body>, Status> {
     let Opening { node, first, rest } = Opening::read(body).await?;
-    let (mut credentials, ..) = relay.prepare_forwarded_request(head).into_parts();
-    let end = relay.add_policy(&mut credentials);
+    let (credentials, ..) = relay.prepare_forwarded_request(head).into_parts();
+    let mut metadata = credentials.clone();
+    let end = relay.add_policy(&mut metadata);
     let watch = WatchRequest { subject: Some(Subject::ProxyId(node.id)), ..<_>::default() };
     let owner = relay.owner(&credentials, &watch)?;
     let recorder = relay.may_record(&credentials).then(|| {
@@ -60,9 +61,8 @@ pub(super) async fn forward(
     let requests = requests
         .map(move |it| record_request(weak.as_ref().and_then(|it| it.upgrade()).as_deref(), it?));
     let forget = |status: &Status| relay.forget_if_rejected(&owner, status);
-    let mut opening = Box::pin(
-        open(relay, credentials.clone(), requests.boxed()).map(|it| it.inspect_err(forget)),
-    );
+    let mut opening =
+        Box::pin(open(relay, metadata, requests.boxed()).map(|it| it.inspect_err(forget)));
     let early = timeout(SERVER_WAIT, &mut opening).await;
     if !matches!(early, Ok(Ok(_)))
         && recorder.is_some()
