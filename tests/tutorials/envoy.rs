@@ -6,6 +6,7 @@ mod differential;
 mod grpc;
 mod headers;
 mod keys;
+mod provider_changes;
 mod rejections;
 mod revocation;
 mod traffic;

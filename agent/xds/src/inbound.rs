@@ -4,11 +4,15 @@ mod callers;
 mod condition;
 mod expose;
 mod external_authorization;
+pub(crate) mod filter_resource;
 pub(crate) mod filters;
+pub(crate) mod inputs;
 mod intentions;
 pub(crate) mod jwt;
+pub(crate) mod jwt_filter;
 mod matches;
 mod name_pattern;
+pub(crate) mod preparation;
 mod requests;
 mod scripts;
 pub(crate) mod sources;
@@ -65,7 +69,8 @@ pub(crate) fn translate(config: &ProxyConfig, settings: &Settings, group: &mut G
                 public_listener(inbound, &tls, vec![http_manager_filter(manager)])
             });
             resource.dependents = requests::dependents(&filters);
-            let callers = Sources::of(&config.policy, |rule| rule.allow || rule.http.is_some());
+            let callers =
+                Sources::admitted(&config.policy, |rule| rule.allow || rule.http.is_some());
             resource.renewal = Some(Arc::new(Renewal::LostCaller(callers)));
             resource
         }

@@ -1,14 +1,11 @@
 //! Encoded resources, and the problems that prevent a part of a configuration from working.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::mesh::{CONFIG_IGNORED, CONFIG_UNSUPPORTED};
 use lictor_rules::stable_hash;
 
-use crate::inbound::sources::Sources;
+use crate::inbound::{inputs::Inputs, jwt_filter::JwtFilter, sources::Sources};
 
 /// The types of resources, in the order in which they are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,14 +78,8 @@ pub(crate) struct Resource {
     pub(crate) reads_files: bool,
     pub(crate) renewal: Option<Arc<Renewal>>,
     /// Set for the filter that applies the intentions.
-    pub(crate) inputs: Option<Arc<BTreeSet<Input>>>,
-}
-
-/// A part of a request that other filters prepare for the intentions.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Input {
-    Provider(String),
-    Header(String),
+    pub(crate) inputs: Option<Arc<Inputs>>,
+    pub(crate) jwt_filter: Option<Arc<JwtFilter>>,
 }
 
 /// A change that Envoy applies fully only if it creates a listener anew.
@@ -124,6 +115,7 @@ impl Resource {
             reads_files: false,
             renewal: None,
             inputs: None,
+            jwt_filter: None,
         }
     }
 
@@ -220,7 +212,7 @@ impl Resources {
         all
     }
 
-    pub(crate) fn inputs(&self) -> Option<&Arc<BTreeSet<Input>>> {
+    pub(crate) fn inputs(&self) -> Option<&Arc<Inputs>> {
         self.of(Kind::HttpFilter).values().find_map(|it| it.inputs.as_ref())
     }
 

@@ -8,12 +8,11 @@
 
 mod channel;
 mod filter_order;
+mod key_clusters;
 mod listeners;
+mod rejection;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use envoy_types::pb::{
     envoy::service::discovery::v3::{self as discovery, DeltaDiscoveryResponse},
@@ -23,12 +22,14 @@ use prost::Message as _;
 
 use self::{
     channel::{Batch, Channel},
+    filter_order::FilterOrder,
+    key_clusters::UnusedKeyClusters,
     listeners::Listeners,
 };
 use crate::{
-    inbound::{filters, jwt::is_refresh_cluster},
+    inbound::{filter_resource, jwt::is_refresh_cluster},
     request::Request,
-    resource::{EndpointChanges, Input, Kind, Problem, Resource, Resources},
+    resource::{EndpointChanges, Kind, Problem, Resource, Resources},
 };
 
 /// Maximum memory for the names of one kind that Envoy requests or claims to have.
@@ -47,8 +48,8 @@ pub struct Session {
     promised: BTreeMap<String, Arc<Resource>>,
     /// `None` until Envoy has named the listeners that it has.
     listeners: Option<Listeners>,
-    /// The inputs of the intentions when Envoy last had all current filters.
-    inputs: Option<Arc<BTreeSet<Input>>>,
+    filter_order: FilterOrder,
+    key_clusters: UnusedKeyClusters,
     /// The kinds that are known to need no response. Comparing them would dominate the cost of a change.
     is_idle: [bool; Kind::ALL.len()],
     last_nonce: u64,
@@ -61,15 +62,32 @@ impl Session {
     }
 
     pub fn set_resources(&mut self, mut resources: Resources) {
-        if let Some(listeners) = &mut self.listeners {
+        self.filter_order.adapt(&mut resources);
+        self.resources = Some(resources);
+        self.adapt_listeners();
+    }
+
+    fn adapt_listeners(&mut self) {
+        if let (Some(listeners), Some(resources)) = (&mut self.listeners, &mut self.resources) {
             let translated = &mut resources.by_kind[Kind::Listener as usize];
             *translated = listeners.adapt(std::mem::take(translated));
         }
+        self.compare_again();
+    }
+
+    fn compare_again(&mut self) {
+        let Some(resources) = &self.resources else { return };
         for kind in Kind::ALL {
             self.channels[kind as usize].forget_outdated_rejections(resources.of(kind));
         }
-        self.resources = Some(resources);
+        self.key_clusters.forget_used(resources);
         self.is_idle.fill(false);
+    }
+
+    fn update_filter_order(&mut self) {
+        if self.resources.as_mut().is_some_and(|it| self.filter_order.update(it)) {
+            self.compare_again();
+        }
     }
 
     pub fn set_endpoints(&mut self, changes: EndpointChanges) {
@@ -91,9 +109,11 @@ impl Session {
         };
         if kind == Kind::Listener && self.listeners.is_none() {
             self.listeners = Some(Listeners::from_versions(&request.initial_versions));
-            if let Some(resources) = self.resources.take() {
-                self.set_resources(resources);
-            }
+            self.adapt_listeners();
+        }
+        if kind == Kind::HttpFilter && !self.channel(kind).is_requested() {
+            self.filter_order.resume(&request.initial_versions);
+            self.update_filter_order();
         }
         self.is_idle[kind as usize] = false;
         let adds_names = !request.subscribe.is_empty() || !request.initial_versions.is_empty();
@@ -107,12 +127,6 @@ impl Session {
         }
         if !self.channel(Kind::Cluster).awaits_acknowledgement() {
             self.promised.clear();
-        }
-        if let Some(resources) = &self.resources
-            && kind == Kind::HttpFilter
-            && self.is_current(resources, kind)
-        {
-            self.inputs = resources.inputs().cloned();
         }
         Ok(())
     }
@@ -138,21 +152,30 @@ impl Session {
                 self.promised.insert(name.clone(), endpoints.clone());
             }
         }
+        if kind == Kind::HttpFilter {
+            self.filter_order.record_sent(&batch);
+            self.update_filter_order();
+        }
         self.channels[kind as usize].record_sent(nonce, batch);
         Some(response)
     }
 
     /// Returns whether [`Self::retry`] must be called regularly, even without a problem.
-    pub fn reads_files(&self) -> bool {
-        self.resources
-            .iter()
-            .flat_map(|it| it.of(Kind::HttpFilter).values())
-            .any(|it| it.reads_files)
+    pub fn needs_retries(&self) -> bool {
+        self.resources.as_ref().is_some_and(|resources| {
+            resources.of(Kind::HttpFilter).values().any(|it| it.reads_files)
+                || UnusedKeyClusters::find(self.channel(Kind::Cluster), resources).next().is_some()
+        })
     }
 
     /// Sends the rejected resources again, and those that read files. A port may have become free,
-    /// or a file may have changed.
+    /// or a file may have changed. Also removes the clusters of former JWT providers.
     pub fn retry(&mut self) {
+        let settled = self.resources.iter().filter(|it| self.is_current(it, Kind::HttpFilter));
+        let unused =
+            settled.flat_map(|it| UnusedKeyClusters::find(self.channel(Kind::Cluster), it));
+        let unused = unused.cloned().collect();
+        self.key_clusters.record_retry(unused);
         self.is_idle.fill(false);
         self.channels.iter_mut().for_each(Channel::retry_rejected);
         let filters = self.resources.iter().flat_map(|it| it.of(Kind::HttpFilter).values());
@@ -186,13 +209,18 @@ impl Session {
         }
         let mut batch = channel.changes(kind, resources.of(kind));
         *is_idle = batch.is_empty() && channel.has_responded() && self.promised.is_empty();
+        if kind == Kind::Cluster {
+            batch.removed.retain(|name| !self.key_clusters.keeps(name, resources));
+        }
         match kind {
             Kind::Endpoints => {
                 let mut outdated = self.promised.clone();
                 outdated.retain(|name, _| !resources.of(kind).contains_key(name));
                 batch.items.extend(channel.changes(kind, &outdated).items);
             }
-            Kind::HttpFilter => self.order_filters(resources, &mut batch),
+            Kind::HttpFilter => {
+                self.filter_order.reduce(resources, self.channel(Kind::Cluster), &mut batch)
+            }
             // A new listener loads the last version of each filter, and fails if that one was rejected.
             Kind::Listener if self.channel(Kind::HttpFilter).awaits_acknowledgement() => {
                 return None;
@@ -248,7 +276,8 @@ fn encode_response(kind: Kind, batch: &Batch, nonce: String) -> Vec<u8> {
     let resources = batch.items.iter().filter_map(|item| {
         let content = item.content()?;
         let is_marked = kind == Kind::HttpFilter && item.may_repeat;
-        let marked = is_marked.then(|| filters::with_mark(&content.bytes, nonce.clone())).flatten();
+        let marked =
+            is_marked.then(|| filter_resource::with_mark(&content.bytes, nonce.clone())).flatten();
         Some(discovery::Resource {
             name: item.resource.name.clone(),
             version: content.version.clone(),

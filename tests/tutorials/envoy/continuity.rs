@@ -71,7 +71,7 @@ fn no_request_fails_during_rotation_and_agent_restarts() {
 }
 
 /// Stops the load also if the test panics.
-struct SetOnDrop<'a>(&'a AtomicBool);
+pub(super) struct SetOnDrop<'a>(pub(super) &'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {

@@ -65,7 +65,11 @@ fn rejected_key_set_denies_and_rejected_tracer_does_not() {
         json!({ "Action": "allow", "HTTP": { "PathPrefix": "/private" }, "JWT": token });
     let sources = json!([{ "Name": CALLER, "Permissions": [permission] }]);
     pair.mesh.write_entry("service-intentions", "api", json!({ "Sources": sources }));
-    wait_for_finding(&pair.mesh, &["explain", CALLER, "api"], &["jwt-providers", "missing.json"]);
+    wait_for_finding(
+        &pair.mesh,
+        &["explain", CALLER, "api"],
+        &["jwt-provider \"login\"", "missing.json"],
+    );
     let outcomes = || ["GET /private", "GET /"].map(|request| pair.client.outcome(request, &[]));
     assert_eq!(outcomes(), ["403", "api-1"]);
     let issuer = TokenIssuer::generate();
@@ -88,4 +92,40 @@ fn rejected_key_set_denies_and_rejected_tracer_does_not() {
         pair.mesh.agent.get("/v1/internal/ui/sidecar-problems").contains("typo").then_some(())
     });
     assert_eq!(outcomes(), ["403", "api-1"]);
+}
+
+#[test]
+#[ignore = "needs pip3 and a download of Envoy"]
+fn each_unusable_key_file_denies_only_its_own_provider() {
+    let [newest, .., oldest] = SUPPORTED_ENVOY_VERSIONS;
+    for version in [newest, oldest] {
+        let pair = start_with_envoy_destination(Mesh::start("http"), version);
+        let issuer = TokenIssuer::generate();
+        let keys = issuer.key_set().to_string();
+        let unusable = [("missing", None), ("text", Some("no keys")), ("invalid", Some("{}"))];
+        let usable = ["a", "b", "c", "d", "e", "missing-2"].map(|it| (it, Some(&*keys)));
+        let permissions = Vec::from_iter(unusable.iter().chain(&usable).map(|(name, content)| {
+            let file = pair.mesh.agent.dir().join(name);
+            content.inspect(|it| fs::write(&file, it).unwrap());
+            let keys = json!({ "Local": { "Filename": file } });
+            pair.mesh.write_entry("jwt-provider", name, json!({ "JSONWebKeySet": keys }));
+            let token = json!({ "Providers": [{ "Name": name }] });
+            json!({ "Action": "allow", "HTTP": { "PathExact": format!("/{name}") }, "JWT": token })
+        }));
+        let sources = json!([{ "Name": CALLER, "Permissions": permissions }]);
+        pair.mesh.write_entry("service-intentions", "api", json!({ "Sources": sources }));
+        for (name, _) in unusable {
+            let finding = format!("rejected the jwt-provider {name:?}");
+            wait_for_finding(&pair.mesh, &["explain", CALLER, "api"], &[&finding]);
+        }
+        let bearer = format!("authorization: Bearer {}", issuer.sign(&json!({})));
+        let outcome = |name| pair.client.outcome(&format!("GET /{name}"), &[&bearer]);
+        assert_eq!(unusable.map(|it| outcome(it.0)), ["403"; 3], "{version}");
+        assert_eq!(usable.map(|it| outcome(it.0)), ["api-1"; 6], "{version}");
+
+        // COMPAT: version 127823c5 has this metric.
+        let metric = "extension_config_discovery.http_filter.jwt-providers.config_fail: ";
+        let stats = pair.mesh.admin_of("api-1").outcome("GET /stats?filter=config_fail", &[]);
+        assert!(stats.contains(metric) && !stats.contains(&format!("{metric}0")), "{stats}");
+    }
 }

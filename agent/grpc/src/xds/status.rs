@@ -108,8 +108,8 @@ impl StatusReporter {
     }
 
     /// Submits the reports that are due. Returns when it is time to retry the rejected resources,
-    /// or to read files again. Cancel safe.
-    pub(super) async fn report_until_retry(&mut self, reads_files: bool) {
+    /// or for the session's other regular work. Cancel safe.
+    pub(super) async fn report_until_retry(&mut self, needs_retries: bool) {
         loop {
             if let Some(submission) = &mut self.submission {
                 if !submission.await {
@@ -121,7 +121,7 @@ impl StatusReporter {
                 self.rounds.record_answer(round);
             }
             let has_problems = !self.problems.is_empty();
-            let is_retry_next = (has_problems || reads_files) && self.retry_at <= self.due;
+            let is_retry_next = (has_problems || needs_retries) && self.retry_at <= self.due;
             tokio::select! {
                 () = sleep_until(if is_retry_next { self.retry_at } else { self.due }) => {}
                 round = self.rounds.next_round() => {

@@ -104,7 +104,7 @@ impl EnvoyStream {
                     None => self.publish()?,
                 },
                 leaf = &mut self.next_leaf => self.set_certificate(&leaf?)?,
-                () = self.reporter.report_until_retry(self.session.reads_files()) => self.session.retry(),
+                () = self.reporter.report_until_retry(self.session.needs_retries()) => self.session.retry(),
             }
         }
     }

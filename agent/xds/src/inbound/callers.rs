@@ -24,7 +24,7 @@ pub(super) fn none() -> StringMatcher {
 
 /// Matches the services that may open a TCP connection.
 pub(super) fn allowed(policy: &Policy, trust_domain: &str) -> StringMatcher {
-    let sources = Sources::of(policy, |rule| rule.allow);
+    let sources = Sources::admitted(policy, |rule| rule.allow);
     let named =
         |allow: bool| sources.named.iter().filter(move |it| *it.1 == allow).map(|it| it.0.as_str());
     let denied = Vec::from_iter(named(false));

@@ -8,24 +8,19 @@
 //! thread, and cancelling a download there crashes Envoy. So each version of the filter has its own
 //! refresh clusters, which are removed first.
 
-use std::{collections::HashMap, time::Duration};
+use std::time::Duration;
 
-use envoy_types::pb::{
-    envoy::{
-        config::{
-            cluster::v3::Cluster,
-            core::v3::{BackoffStrategy, RetryPolicy, data_source::Specifier},
-            rbac::v3::principal::Identifier,
-        },
-        extensions::filters::http::jwt_authn::v3::{
-            JwksAsyncFetch, JwtAuthentication, JwtCacheConfig, JwtHeader, JwtProvider,
-            JwtRequirement, JwtRequirementAndList, JwtRequirementOrList, RemoteJwks,
-            RequirementRule, jwt_provider::JwksSourceSpecifier, jwt_requirement::RequiresType,
-            requirement_rule::RequirementType,
-        },
-        r#type::matcher::v3::value_matcher::MatchPattern,
+use envoy_types::pb::envoy::{
+    config::{
+        cluster::v3::Cluster,
+        core::v3::{BackoffStrategy, RetryPolicy, data_source::Specifier},
+        rbac::v3::principal::Identifier,
     },
-    google::protobuf::{Any, Empty},
+    extensions::filters::http::jwt_authn::v3::{
+        JwksAsyncFetch, JwtCacheConfig, JwtHeader, JwtProvider, RemoteJwks,
+        jwt_provider::JwksSourceSpecifier,
+    },
+    r#type::matcher::v3::value_matcher::MatchPattern,
 };
 use http::Uri;
 use lictor_api::mesh::v1::{self, Protocol, jwt_provider::Keys, remote_key_set::TrustedCa};
@@ -33,91 +28,54 @@ use prost::Message as _;
 
 use super::{
     condition::{Condition, any_item},
+    jwt_filter::{JwtFilter, Member},
     scripts::token_headers,
 };
 use crate::{
     cluster, matcher,
-    message::{data, http_uri, millis, number, pack, socket_address},
+    message::{data, http_uri, millis, number, socket_address},
     request::Features,
     resource::{Content, Group},
-    routes::all_requests,
     tls,
 };
 
 /// The metadata namespace of the verified claims.
 const CLAIMS_NAMESPACE: &str = "envoy.filters.http.jwt_authn";
+pub(crate) const KEY_CLUSTER_PREFIX: &str = "jwt-provider:";
 /// The name of a service or an upstream cannot start like this.
 const REFRESH_CLUSTER_PREFIX: &str = "#jwt-refresh:";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The root certificates on Debian, Ubuntu, Alpine and in Envoy's image. Envoy has no default, and
 /// verifies nothing without a file.
 const SYSTEM_ROOTS: &str = "/etc/ssl/certs/ca-certificates.crt";
-/// Up to this number of providers, every combination of rejected ones has a fallback.
-const MAX_COMBINED_PROVIDERS: usize = 5;
-/// Bounds the size of the fallbacks, which is quadratic.
-const MAX_ISOLATED_PROVIDERS: usize = 32;
 
-struct KeySources {
-    on_demand: JwksSourceSpecifier,
-    /// Only with background downloads does Envoy keep its keys while their server is down.
-    refreshed: Option<JwksSourceSpecifier>,
-}
-
-/// Returns the settings of a JWT filter, and then its fallbacks with fewer and fewer providers.
-/// Envoy rejects the whole filter for one unusable key set. Adds the clusters of remote key sets to
-/// `group`.
-pub(super) fn translate_providers(providers: &[&v1::JwtProvider], group: &mut Group) -> Vec<Any> {
+/// Adds the clusters of remote key sets to `group`.
+pub(super) fn translate_providers(
+    name: &'static str,
+    providers: &[&v1::JwtProvider],
+    group: &mut Group,
+) -> JwtFilter {
     let version =
         Content::new(providers.iter().flat_map(|it| it.encode_to_vec()).collect()).version;
-    let mut usable = Vec::new();
+    let mut members = Vec::new();
     for provider in providers {
         match translate_keys(provider, &version, group) {
-            Some(keys) => usable.push((provider, keys)),
+            Some((keys, refreshed_keys)) => members.push(Member {
+                name: provider.name.clone(),
+                tokens: translate_provider(provider, keys),
+                refreshed_keys,
+            }),
             None => group.report(format!(
                 "the jwt-provider {:?} accepts no token: its URI is invalid",
                 provider.name
             )),
         }
     }
-    let mut omissions: Vec<u64> = match usable.len() {
-        count @ ..=MAX_COMBINED_PROVIDERS => (0..1 << count).collect(),
-        count => (0..count.min(MAX_ISOLATED_PROVIDERS)).map(|it| 1 << it).chain([0]).collect(),
-    };
-    omissions.sort_by_key(|it| it.count_ones());
-    let without = |omitted: u64| {
-        let kept =
-            (0..).zip(&usable).filter(|(position, _)| omitted.unbounded_shr(*position) & 1 == 0);
-        // A fallback is replaced at each retry.
-        filter(
-            kept.flat_map(|(_, (provider, keys))| translate_provider(provider, keys, omitted == 0)),
-        )
-    };
-    omissions.into_iter().filter_map(without).collect()
+    JwtFilter { name, members }
 }
 
 pub(crate) fn is_refresh_cluster(name: &str) -> bool {
     name.starts_with(REFRESH_CLUSTER_PREFIX)
-}
-
-fn filter(providers: impl Iterator<Item = JwtProvider>) -> Option<Any> {
-    let (mut encoded, mut requirements) = (Vec::new(), Vec::new());
-    for provider in providers {
-        let name = provider.payload_in_metadata.clone();
-        // Each provider is a message of its own, because a map would encode in random order.
-        let providers = HashMap::from([(name.clone(), provider)]);
-        encoded.extend(JwtAuthentication { providers, ..Default::default() }.encode_to_vec());
-        let choices =
-            [RequiresType::ProviderName(name), RequiresType::AllowMissingOrFailed(Empty {})];
-        let choices = JwtRequirementOrList { requirements: choices.map(requirement).into() };
-        requirements.push(requirement(RequiresType::RequiresAny(choices)));
-    }
-    requirements.first()?;
-    let all = requirement(RequiresType::RequiresAll(JwtRequirementAndList { requirements }));
-    let requirement_type = Some(RequirementType::Requires(all));
-    let rules = vec![RequirementRule { r#match: Some(all_requests()), requirement_type }];
-    let mut filter = pack(JwtAuthentication { rules, ..Default::default() });
-    filter.value.extend(encoded);
-    Some(filter)
 }
 
 /// Holds if the request has a valid token that meets `requirement`, or if there is no requirement.
@@ -148,23 +106,14 @@ fn has_claims(key: &str, claims: &[v1::JwtClaim], features: Features) -> Conditi
     Condition::all(claims.chain([claim_matches(&[], MatchPattern::PresentMatch(true))]))
 }
 
-fn requirement(requires_type: RequiresType) -> JwtRequirement {
-    JwtRequirement { requires_type: Some(requires_type) }
-}
-
-/// Envoy records the claims of only one token for each provider, so a second token has its own.
-fn translate_provider(
-    provider: &v1::JwtProvider,
-    keys: &KeySources,
-    refreshes: bool,
-) -> [JwtProvider; 2] {
+fn translate_provider(provider: &v1::JwtProvider, keys: JwksSourceSpecifier) -> [JwtProvider; 2] {
     let [first_header, second_header] = token_headers(&provider.name);
     let only = |name| vec![JwtHeader { name, value_prefix: String::new() }];
     let cache = JwtCacheConfig { jwt_cache_size: provider.cache_size, ..Default::default() };
-    let mut first = JwtProvider {
+    let first = JwtProvider {
         issuer: provider.issuer.clone(),
         audiences: provider.audiences.clone(),
-        jwks_source_specifier: Some(keys.on_demand.clone()),
+        jwks_source_specifier: Some(keys),
         from_headers: only(first_header),
         forward: true,
         payload_in_metadata: provider.name.clone(),
@@ -178,27 +127,22 @@ fn translate_provider(
         payload_in_metadata: second_header,
         ..first.clone()
     };
-    // Second tokens are rare, so their keys are downloaded on demand.
-    if let Some(refreshed) = keys.refreshed.as_ref().filter(|_| refreshes) {
-        first.jwks_source_specifier = Some(refreshed.clone());
-    }
     [first, second]
 }
 
+/// Returns the source of the keys, and for remote keys also one with background downloads.
 fn translate_keys(
     provider: &v1::JwtProvider,
     version: &str,
     group: &mut Group,
-) -> Option<KeySources> {
-    let local = |it| {
-        Some(KeySources { on_demand: JwksSourceSpecifier::LocalJwks(data(it)), refreshed: None })
-    };
+) -> Option<(JwksSourceSpecifier, Option<RemoteJwks>)> {
+    let local = |it| Some((JwksSourceSpecifier::LocalJwks(data(it)), None));
     let remote = match provider.keys.as_ref()? {
         Keys::KeySet(json) => return local(Specifier::InlineString(json.clone())),
         Keys::KeySetFile(path) => return local(Specifier::Filename(path.clone())),
         Keys::RemoteKeySet(remote) => remote,
     };
-    let cluster_name = format!("jwt-provider:{}:keys", provider.name);
+    let cluster_name = format!("{KEY_CLUSTER_PREFIX}{}:keys", provider.name);
     let refresh_name = format!("{REFRESH_CLUSTER_PREFIX}{}:{version}", provider.name);
     let plain = key_set_cluster(&cluster_name, remote)?;
     let refresh =
@@ -218,21 +162,16 @@ fn translate_keys(
         retry_back_off,
         ..Default::default()
     };
-    let source = |cluster: &str, async_fetch| {
-        JwksSourceSpecifier::RemoteJwks(RemoteJwks {
-            http_uri: http_uri(remote.url.clone(), cluster, or_default(remote.request_timeout_ms)),
-            cache_duration: millis(remote.cache_duration_ms)
-                .filter(|_| remote.cache_duration_ms > 0),
-            async_fetch,
-            retry_policy: (remote.max_retries > 0).then(|| retries.clone()),
-        })
+    let source = |cluster: &str, async_fetch| RemoteJwks {
+        http_uri: http_uri(remote.url.clone(), cluster, or_default(remote.request_timeout_ms)),
+        cache_duration: millis(remote.cache_duration_ms).filter(|_| remote.cache_duration_ms > 0),
+        async_fetch,
+        retry_policy: (remote.max_retries > 0).then(|| retries.clone()),
     };
     // The listener must not wait for a key server.
     let background = JwksAsyncFetch { fast_listener: true, ..Default::default() };
-    Some(KeySources {
-        on_demand: source(&cluster_name, None),
-        refreshed: Some(source(&refresh_name, Some(background))),
-    })
+    let on_demand = JwksSourceSpecifier::RemoteJwks(source(&cluster_name, None));
+    Some((on_demand, Some(source(&refresh_name, Some(background)))))
 }
 
 fn key_set_cluster(name: &str, remote: &v1::RemoteKeySet) -> Option<Cluster> {

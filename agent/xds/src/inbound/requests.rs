@@ -28,7 +28,7 @@ use envoy_types::pb::{
 use lictor_api::mesh::v1::{self, EscapedSlashes, Protocol, UnderscoreHeaders};
 use lictor_mesh::proxy::ProxyConfig;
 
-use super::{APPLICATION_CLUSTER, PUBLIC_LISTENER, filters};
+use super::{APPLICATION_CLUSTER, PUBLIC_LISTENER, filter_resource, preparation::AFTER_INTENTIONS};
 use crate::{
     listener::{Settings, grpc_metrics, http_filter, named_routes},
     message::{duration, flag, number, pack, single_address},
@@ -51,10 +51,10 @@ pub(super) fn manager(
     settings: &Settings,
 ) -> HttpConnectionManager {
     let mut filters: Vec<HttpFilter> =
-        filter_names.iter().map(|name| filters::reference(name)).collect();
+        filter_names.iter().map(|name| filter_resource::reference(name)).collect();
     // Denied requests use up no limit, and limited ones reach no authorization service.
     let after_intentions =
-        filter_names.iter().take_while(|name| *name != filters::AFTER_INTENTIONS).count() + 1;
+        filter_names.iter().take_while(|name| *name != AFTER_INTENTIONS).count() + 1;
     filters.insert(after_intentions, http_filter(RATE_LIMIT_FILTER, pack(without_limit())));
     filters.splice(..0, grpc_metrics(http.protocol()));
     let normalization = http.normalization.unwrap_or_default();

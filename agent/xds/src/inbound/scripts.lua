@@ -81,24 +81,6 @@ local function distinct_tokens(headers, provider)
   return #distinct <= #provider.slots and distinct or {}
 end
 
----@param provider Provider
-local function clear_slots(headers, provider)
-  for _, name in ipairs(provider.slots) do
-    headers:remove(name)
-  end
-end
-
--- Applications that use CGI's names read "_" as "-".
-local function remove_spellings(headers, name)
-  local wanted, found = name:gsub("_", "-"), {}
-  for key in pairs(headers) do
-    found[#found + 1] = key:gsub("_", "-") == wanted and key or nil
-  end
-  for _, key in ipairs(found) do
-    headers:remove(key)
-  end
-end
-
 local function remove_parameter(headers, name)
   local kept = {}
   for pair in parameters(headers) do
@@ -110,33 +92,45 @@ local function remove_parameter(headers, name)
   headers:replace(":path", #kept == 0 and path or path .. "?" .. table.concat(kept, "&"))
 end
 
+---@param values string[]
+local function describe_repetition(values)
+  local joined, record = table.concat(values, ","), { all = { true } }
+  if not joined:find(NOT_ASCII) then
+    for slot = 1, #values <= MAX_VALUES and MAX_VALUES or 0 do
+      record["value" .. slot] = values[slot] or values[1]
+    end
+    values[#values + 1] = joined
+    record.all, record.value0 = values, joined
+  end
+  return record
+end
+
+-- It handles all slots and all repeated headers, so it also fits other versions of the next filters.
 ---@param providers Provider[]
----@param compared string[] the headers that permissions compare
+---@param slot_prefix string
 ---@param namespace string
-function Prepare(providers, compared, namespace)
+function Prepare(providers, slot_prefix, namespace)
+  -- Applications that use CGI's names read "_" as "-".
+  local claims_headers = {}
+  for _, provider in ipairs(providers) do
+    claims_headers[provider.claims_header:gsub("_", "-")] = true
+  end
   return function(request)
-    local headers = request:headers()
-    for _, provider in ipairs(providers) do
-      clear_slots(headers, provider)
-      if provider.claims_header ~= "" then
-        remove_spellings(headers, provider.claims_header)
-      end
-      for slot, token in ipairs(distinct_tokens(headers, provider)) do
-        headers:add(provider.slots[slot], token)
+    local headers, is_repeated = request:headers(), {}
+    for name in pairs(headers) do
+      is_repeated[name] = is_repeated[name] ~= nil
+    end
+    for name, repeats in pairs(is_repeated) do
+      if name:sub(1, #slot_prefix) == slot_prefix or claims_headers[name:gsub("_", "-")] then
+        headers:remove(name)
+      elseif repeats then
+        local record = describe_repetition(values_of(headers, name))
+        request:streamInfo():dynamicMetadata():set(namespace, name, record)
       end
     end
-    for _, name in ipairs(compared) do
-      if headers:getNumValues(name) > 1 then
-        local values = values_of(headers, name)
-        local joined, record = table.concat(values, ","), { all = { true } }
-        if not joined:find(NOT_ASCII) then
-          for slot = 1, #values <= MAX_VALUES and MAX_VALUES or 0 do
-            record["value" .. slot] = values[slot] or values[1]
-          end
-          values[#values + 1] = joined
-          record.all, record.value0 = values, joined
-        end
-        request:streamInfo():dynamicMetadata():set(namespace, name, record)
+    for _, provider in ipairs(providers) do
+      for slot, token in ipairs(distinct_tokens(headers, provider)) do
+        headers:add(provider.slots[slot], token)
       end
     end
   end
@@ -153,7 +147,9 @@ function Finish(providers)
       if headers:get(provider.slots[2]) and not verified[provider.slots[2]] then
         token = nil
       end
-      clear_slots(headers, provider)
+      for _, name in ipairs(provider.slots) do
+        headers:remove(name)
+      end
       for _, location in ipairs(token and provider.locations or {}) do
         local is_present = #find_tokens(headers, location, {}) > 0
         if is_present and location.parameter then

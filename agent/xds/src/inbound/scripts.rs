@@ -3,7 +3,7 @@
 //!
 //! INVARIANT: users' text enters a script only through [`quote`].
 
-use std::{collections::BTreeSet, fmt::Write as _};
+use std::fmt::Write as _;
 
 use envoy_types::pb::{
     envoy::{config::core::v3::data_source::Specifier, extensions::filters::http::lua::v3::Lua},
@@ -13,17 +13,20 @@ use lictor_api::mesh::v1::{self, jwt_location::Location};
 use lictor_mesh::proxy::Policy;
 use lictor_rules::stable_hash;
 
+use super::inputs::Inputs;
 use crate::message::{data, pack};
 
 /// The metadata namespace with a record for each repeated header. Its list `all` has the values and
 /// their joined text, or `true` for text outside ASCII. `value0` to `value4` have the same, if they fit.
 pub(super) const REPEATED_HEADERS: &str = "lictor.repeated_headers";
 pub(super) const MAX_VALUES: usize = 4;
+const TOKEN_HEADER_PREFIX: &str = "x-lictor-jwt-";
 const LIBRARY: &str = include_str!("scripts.lua");
 
 /// Returns the headers that pass a provider's first and second token to the JWT filter.
 pub(super) fn token_headers(provider: &str) -> [String; 2] {
-    [1, 2].map(|slot| format!("x-lictor-jwt-{:016x}-{slot}", stable_hash(provider.as_bytes(), 0)))
+    let hash = stable_hash(provider.as_bytes(), 0);
+    [1, 2].map(|slot| format!("{TOKEN_HEADER_PREFIX}{hash:016x}-{slot}"))
 }
 
 /// Returns whether the condition compares a header that a request can have several times.
@@ -31,17 +34,14 @@ pub(super) fn is_repeatable(rule: &v1::FieldMatch) -> bool {
     rule.value.is_some() && !rule.name.starts_with(':') && !rule.name.eq_ignore_ascii_case("host")
 }
 
-pub(super) fn compared_headers(policy: &Policy) -> BTreeSet<String> {
+pub(super) fn compares_headers(policy: &Policy) -> bool {
     let permissions = policy.rules.iter().flat_map(|it| &it.http).flat_map(|it| &it.permissions);
-    let conditions = permissions.flat_map(|it| &it.r#match).flat_map(|it| &it.headers);
-    conditions.filter(|it| is_repeatable(it)).map(|it| it.name.to_ascii_lowercase()).collect()
+    permissions.flat_map(|it| &it.r#match).flat_map(|it| &it.headers).any(is_repeatable)
 }
 
 /// Returns the filters that run before and after the intentions.
-pub(super) fn translate(policy: &Policy) -> [Option<Any>; 2] {
-    let compared = compared_headers(policy);
-    let (providers, has_providers) =
-        (table(policy.jwt_providers.iter().map(provider)), !policy.jwt_providers.is_empty());
+pub(super) fn translate(inputs: &Inputs) -> [Option<Any>; 2] {
+    let providers = table(inputs.providers().map(provider));
     let script = |handler: String| {
         let source = format!("{LIBRARY}\nenvoy_on_request = {handler}\n");
         pack(Lua {
@@ -50,14 +50,11 @@ pub(super) fn translate(policy: &Policy) -> [Option<Any>; 2] {
         })
     };
     [
-        (has_providers || !compared.is_empty()).then(|| {
-            script(format!(
-                "Prepare({providers}, {}, {})",
-                table(compared.iter().map(|it| quote(it))),
-                quote(REPEATED_HEADERS)
-            ))
+        (!inputs.is_empty()).then(|| {
+            let (slots, namespace) = (quote(TOKEN_HEADER_PREFIX), quote(REPEATED_HEADERS));
+            script(format!("Prepare({providers}, {slots}, {namespace})"))
         }),
-        has_providers.then(|| script(format!("Finish({providers})"))),
+        inputs.providers().next().map(|_| script(format!("Finish({providers})"))),
     ]
 }
 

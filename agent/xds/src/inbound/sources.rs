@@ -44,6 +44,16 @@ impl<T> Sources<T> {
 }
 
 impl Sources<bool> {
+    /// Omits the entries that repeat a broader one. Only a change of the admitted callers then
+    /// changes the listener, which drains its connections.
+    pub(super) fn admitted(policy: &Policy, admits: impl FnMut(&Rule) -> bool) -> Self {
+        let mut sources = Self::of(policy, admits);
+        sources.namespaces.retain(|_, it| *it != sources.others);
+        let mut named = std::mem::take(&mut sources.named);
+        named.retain(|name, it| *it != sources.admits(name));
+        Self { named, ..sources }
+    }
+
     pub(super) fn admits_namespace(&self, namespace: &str) -> bool {
         *self.namespaces.get(namespace).unwrap_or(&self.others)
     }

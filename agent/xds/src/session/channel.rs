@@ -5,17 +5,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Bound,
     sync::Arc,
 };
 
-use lictor_api::{
-    mesh::{CONFIG_REJECTED, MAX_REPORTED_TEXT_BYTES},
-    names::prefix,
-};
-
-use super::listeners::is_version_of_consul;
+use super::{listeners::is_version_of_consul, rejection::Rejected};
 use crate::{
-    inbound::filters::REMOTE_PROVIDERS,
+    inbound::jwt_filter::Omissions,
     recording::original_version,
     request::Request,
     resource::{Content, Kind, Problem, Resource},
@@ -23,8 +19,6 @@ use crate::{
 
 /// Estimated memory of a map entry, without its strings.
 const ENTRY_BYTES: usize = 64;
-/// Envoy prints a whole invalid message. The reason follows this text.
-const VALIDATION_MARKER: &str = "Proto constraint validation failed";
 
 #[derive(Default)]
 pub(super) struct Channel {
@@ -41,13 +35,6 @@ pub(super) struct Channel {
     in_flight: Option<(String, Batch)>,
 }
 
-struct Rejected {
-    version: String,
-    /// The [`Item::choice`] to use instead.
-    next_choice: usize,
-    problem: Problem,
-}
-
 /// The content of one response.
 #[derive(Default)]
 pub(super) struct Batch {
@@ -59,6 +46,8 @@ pub(super) struct Item {
     pub(super) resource: Arc<Resource>,
     /// 0 selects the resource's own content, and 1 its first fallback.
     choice: usize,
+    /// Another form of a JWT filter, which replaces the content of `choice`.
+    substitute: Option<Content>,
     /// Whether Envoy may have seen these bytes last, but must apply them again.
     pub(super) may_repeat: bool,
 }
@@ -72,6 +61,7 @@ impl Batch {
 impl Item {
     pub(super) fn content(&self) -> Option<&Content> {
         match self.choice.checked_sub(1) {
+            _ if self.substitute.is_some() => self.substitute.as_ref(),
             None => Some(&self.resource.content),
             Some(position) => self.resource.fallbacks.get(position)?.as_ref(),
         }
@@ -81,6 +71,10 @@ impl Item {
 impl Channel {
     pub(super) fn can_send(&self) -> bool {
         self.is_requested && self.in_flight.is_none()
+    }
+
+    pub(super) fn is_requested(&self) -> bool {
+        self.is_requested
     }
 
     pub(super) fn awaits_acknowledgement(&self) -> bool {
@@ -101,11 +95,19 @@ impl Channel {
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = &Problem> {
-        self.rejected.values().map(|rejected| &rejected.problem)
+        self.rejected.values().flat_map(Rejected::problems)
     }
 
     pub(super) fn is_removing(&self, name: &String) -> bool {
         self.in_flight.as_ref().is_some_and(|(_, batch)| batch.removed.contains(name))
+    }
+
+    pub(super) fn names_with_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a String> {
+        let later = self.versions.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        later.map(|it| it.0).take_while(move |name| name.starts_with(prefix))
     }
 
     pub(super) fn name_bytes(&self) -> usize {
@@ -192,12 +194,15 @@ impl Channel {
             let may_repeat = resource.reads_files
                 || choice > 0
                 || self.suspects.contains(name)
-                // A mark would replace that filter without removing its refresh clusters.
-                || name != REMOTE_PROVIDERS && self
+                || self
                     .earlier_versions
                     .get(name)
                     .is_some_and(|it| original_version(it) != resource.content.version);
-            let item = Item { resource: resource.clone(), choice, may_repeat };
+            let substitute = match rejected {
+                Some(rejected) => rejected.reduced_filter().cloned(),
+                None => may_repeat.then(|| without_background_downloads(resource)).flatten(),
+            };
+            let item = Item { resource: resource.clone(), choice, substitute, may_repeat };
             match item.content() {
                 Some(content) if version != Some(&content.version) => batch.items.push(item),
                 None if choice <= resource.fallbacks.len() && version.is_some() => {
@@ -239,6 +244,8 @@ impl Channel {
             self.earlier_versions.remove(name);
             if item.choice == 0 {
                 self.rejected.remove(name);
+            } else if let Some(rejected) = self.rejected.get_mut(name) {
+                rejected.record_fallback(&item.resource);
             }
             self.versions.extend(item.content().map(|it| (name.clone(), it.version.clone())));
         }
@@ -253,16 +260,10 @@ impl Channel {
                 self.suspects.remove(&resource.name);
                 // The fallback is sent again, because it may read files too.
                 self.versions.entry(resource.name.clone()).and_modify(String::clear);
-                let rejected = self.rejected.entry(resource.name.clone()).or_insert(Rejected {
-                    version: resource.content.version.clone(),
-                    next_choice: 0,
-                    problem: describe_rejection(resource, reason),
-                });
-                rejected.next_choice = match resource.kind {
-                    // An earlier fallback may work by now.
-                    Kind::HttpFilter => item.choice + 1,
-                    _ => rejected.next_choice.max(item.choice + 1),
-                };
+                self.rejected
+                    .entry(resource.name.clone())
+                    .or_insert_with(|| Rejected::new(resource, reason))
+                    .record_rejection(resource, item.choice, reason);
             }
             items => {
                 for name in items.iter().map(|item| &item.resource.name) {
@@ -274,20 +275,9 @@ impl Channel {
     }
 }
 
-fn describe_rejection(resource: &Resource, reason: &str) -> Problem {
-    let reason = match resource.kind {
-        // The reason could quote the private key.
-        Kind::Secret => "see Envoy's log",
-        _ => reason.find(VALIDATION_MARKER).map_or(reason, |start| &reason[start..]),
-    };
-    // Envoy starts with the name of the listener or cluster.
-    let named = reason.split_once(&format!("(s) {}: ", resource.name));
-    let reason = prefix(named.map_or(reason, |(_, rest)| rest).trim(), MAX_REPORTED_TEXT_BYTES);
-    let reason = reason.replace(char::is_control, " ");
-    let (noun, name) = (resource.kind.noun(), &resource.name);
-    Problem {
-        result: CONFIG_REJECTED,
-        upstream: resource.upstream.clone(),
-        message: format!("Envoy rejected the {noun} {name:?}: {reason}"),
-    }
+/// A filter with background downloads gets no mark, because a later repetition without the mark
+/// would replace it. The result takes the mark, and the whole filter follows.
+fn without_background_downloads(resource: &Resource) -> Option<Content> {
+    let filter = resource.jwt_filter.as_ref().filter(|it| it.has_background_downloads())?;
+    filter.encode_without(&Omissions::default()).map(Content::new)
 }

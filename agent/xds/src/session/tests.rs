@@ -8,9 +8,11 @@ use crate::{
     request::Rejection,
 };
 
+mod providers;
+
 const PUBLIC_LISTENER: &str = "public_listener:127.0.0.1:21000";
 const ALL_FILTERS: &str = "HttpFilter after-intentions before-intentions ext-authz-1 ext-authz-2 \
-                           intentions local-jwt-providers remote-jwt-providers";
+                           intentions jwt-providers. jwt-providers..";
 
 /// Subscribes and acknowledges as Envoy does.
 #[derive(Default)]
@@ -20,6 +22,8 @@ struct Envoy {
     held: BTreeMap<(usize, String), String>,
     /// Envoy rejects each response that has one of these versions.
     invalid: Vec<String>,
+    /// The same for a response that contains a text, with the reason.
+    unusable: Vec<(&'static str, &'static str)>,
 }
 
 fn request(kind: Kind) -> Request {
@@ -58,10 +62,14 @@ impl Envoy {
             .resources
             .iter()
             .any(|it| self.invalid.iter().any(|start| it.version.starts_with(start)));
-        let rejection = is_invalid.then(|| Rejection { message: "bad\nKEY".to_owned() });
+        let bytes = response.encode_to_vec();
+        let unusable =
+            self.unusable.iter().find(|it| String::from_utf8_lossy(&bytes).contains(it.0));
+        let reason = unusable.map(|it| it.1).or(is_invalid.then_some("bad\nKEY"));
+        let rejection = reason.map(|it| Rejection { message: it.to_owned() });
         let response_nonce = response.nonce.clone();
         self.session.receive(Request { response_nonce, rejection, ..request(kind) }).unwrap();
-        if is_invalid {
+        if reason.is_some() {
             return;
         }
         for name in &response.removed_resources {
@@ -353,24 +361,6 @@ fn filter_that_an_earlier_stream_may_have_rejected_gets_new_bytes() {
 }
 
 #[test]
-fn intentions_always_have_their_providers() {
-    use lictor_api::mesh::v1::{JwtProvider, jwt_provider::Keys};
-    let mut with_provider = config();
-    let keys = Some(Keys::KeySet("{}".into()));
-    with_provider.policy.jwt_providers.push(JwtProvider {
-        name: "login".into(),
-        keys,
-        ..<_>::default()
-    });
-    let mut envoy = Envoy::connected(translate(&config(), &[]));
-    let mut stages = ["after-intentions", "before-intentions local-jwt-providers", "intentions"]
-        .map(|it| format!("HttpFilter {it}"));
-    assert_eq!(envoy.change(translate(&with_provider, &[])), stages);
-    stages.reverse();
-    assert_eq!(envoy.change(translate(&config(), &[])), stages);
-}
-
-#[test]
 fn partial_updates_send_the_same_as_whole_ones() {
     use crate::fixtures::{VERSION, upstreams};
     let mut translator = crate::Translator::new(Some(VERSION));
@@ -394,33 +384,5 @@ fn partial_updates_send_the_same_as_whole_ones() {
         }
         assert_eq!(partial.settle(), whole.change(translate(&config(), &declared)));
         assert_eq!(partial.held, whole.held);
-    }
-}
-
-#[test]
-fn background_downloads_end_before_their_filter_is_replaced() {
-    use lictor_api::mesh::v1::{JwtProvider, RemoteKeySet, jwt_provider::Keys};
-    let with_issuer = |issuer: &str| {
-        let (mut config, url) = (config(), "http://127.0.0.1:1/keys".to_owned());
-        let keys = Some(Keys::RemoteKeySet(RemoteKeySet { url, ..<_>::default() }));
-        config.policy.jwt_providers.push(JwtProvider {
-            issuer: issuer.into(),
-            keys,
-            ..<_>::default()
-        });
-        translate(&config, &[])
-    };
-    let mut envoy = Envoy::connected(with_issuer("a"));
-    for (next, removals) in [(with_issuer("b"), &[0, 1][..]), (translate(&config(), &[]), &[1])] {
-        let version = next.of(Kind::HttpFilter)[filters::REMOTE_PROVIDERS].content.version.clone();
-        envoy.session.set_resources(next);
-        for count in removals {
-            let (kind, clusters) = envoy.next().unwrap();
-            assert_eq!((kind, clusters.removed_resources.len()), (Kind::Cluster, *count));
-            assert!(clusters.removed_resources.iter().all(|it| is_refresh_cluster(it)));
-            assert_eq!(envoy.settle().concat().contains(filters::REMOTE_PROVIDERS), *count > 0);
-            envoy.answer(kind, &clusters);
-        }
-        assert_eq!(envoy.version_of(Kind::HttpFilter, filters::REMOTE_PROVIDERS), Some(&version));
     }
 }

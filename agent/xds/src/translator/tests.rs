@@ -195,3 +195,21 @@ fn old_envoy_denies_connections_that_need_an_authorization_service() {
         assert_eq!((!has_callers, resources.problems.len()), (is_denied, usize::from(is_denied)));
     }
 }
+
+#[test]
+fn redundant_intention_replaces_no_tcp_listener() {
+    let listener = |rules: &[(&str, bool)]| {
+        let rules = Vec::from_iter(rules.iter().map(|(name, allow)| (name.to_string(), *allow)));
+        let mut config = config();
+        (config.policy, config.request_handling.inbound_http) =
+            (crate::fixtures::policy(&rules, false), None);
+        let resources = translate(&config, &[]);
+        resources.of(crate::Kind::Listener).values().next().unwrap().content.version.clone()
+    };
+    let plain = listener(&[("*.prod", true)]);
+    assert_eq!(
+        listener(&[("a.prod", true), ("b", false), ("*.prod", true), ("*.test", false)]),
+        plain
+    );
+    assert_ne!(listener(&[("a.prod", false), ("*.prod", true)]), plain);
+}

@@ -1,0 +1,182 @@
+//! Encodes a JWT filter, with all of its providers or without those that Envoy rejects.
+//!
+//! Envoy rejects the whole filter for one unusable key set.
+
+use std::collections::{BTreeMap, HashMap};
+
+use envoy_types::pb::{
+    envoy::{
+        config::{
+            core::v3::{TypedExtensionConfig, data_source::Specifier},
+            route::v3::{RouteMatch, route_match::PathSpecifier},
+        },
+        extensions::filters::http::jwt_authn::v3::{
+            JwtAuthentication, JwtProvider, JwtRequirement, JwtRequirementAndList,
+            JwtRequirementOrList, RemoteJwks, RequirementRule, jwt_provider::JwksSourceSpecifier,
+            jwt_requirement::RequiresType, requirement_rule::RequirementType,
+        },
+    },
+    google::protobuf::Empty,
+};
+use prost::Message as _;
+
+use crate::message::pack;
+
+/// The ends of the names of a member's providers in the filter.
+const ROLES: [&str; 3] = [REFRESHED, FIRST, SECOND];
+const REFRESHED: &str = "refreshed";
+const FIRST: &str = "first";
+const SECOND: &str = "second";
+
+pub(crate) struct JwtFilter {
+    pub(super) name: &'static str,
+    pub(super) members: Vec<Member>,
+}
+
+/// One `jwt-provider` entry.
+pub(super) struct Member {
+    pub(super) name: String,
+    /// Envoy records the claims of only one token for each provider, so a second token has its own.
+    pub(super) tokens: [JwtProvider; 2],
+    /// Only with background downloads does Envoy keep remote keys while their server is down.
+    pub(super) refreshed_keys: Option<RemoteJwks>,
+}
+
+/// The members to leave out, by position, each with Envoy's reason.
+#[derive(Clone, Default)]
+pub(crate) struct Omissions {
+    named: BTreeMap<usize, String>,
+    /// If a reason names no member, each one is left out in turn.
+    guess: Option<(usize, String)>,
+}
+
+impl Omissions {
+    fn reasons(&self) -> impl Iterator<Item = (&usize, &String)> {
+        self.named.iter().chain(self.guess.iter().map(|(position, reason)| (position, reason)))
+    }
+
+    fn contains(&self, position: usize) -> bool {
+        self.reasons().any(|it| *it.0 == position)
+    }
+}
+
+impl JwtFilter {
+    pub(crate) fn has_background_downloads(&self) -> bool {
+        self.members.iter().any(|it| it.refreshed_keys.is_some())
+    }
+
+    /// Returns `None` if there is no member.
+    pub(super) fn encode(&self) -> Option<Vec<u8>> {
+        self.encode_members(self.members.iter().map(|it| it.providers(it.refreshed_keys.as_ref())))
+    }
+
+    /// The result has no background downloads, so Envoy can replace it at any time. Returns `None`
+    /// if no member is left.
+    pub(crate) fn encode_without(&self, omitted: &Omissions) -> Option<Vec<u8>> {
+        self.encode_members(self.kept(omitted).map(|(_, member)| member.providers(None)))
+    }
+
+    /// Returns the next omissions to try, after Envoy has rejected the filter without `omitted`.
+    pub(crate) fn omit_more(&self, mut omitted: Omissions, reason: &str) -> Option<Omissions> {
+        // One file's path can be the start of another's.
+        let mentions = self.kept(&omitted).filter_map(|(position, member)| {
+            let clues = member.clues().filter(|clue| reason.contains(clue));
+            Some((clues.map(|it| it.len()).max()?, position))
+        });
+        omitted.guess = match mentions.max() {
+            Some((_, position)) => {
+                omitted.named.insert(position, reason.to_owned());
+                None
+            }
+            None => {
+                let start = omitted.guess.as_ref().map_or(0, |it| it.0 + 1);
+                let next = self.kept(&omitted).find(|it| it.0 >= start)?;
+                Some((next.0, reason.to_owned()))
+            }
+        };
+        Some(omitted)
+    }
+
+    /// Returns the name of each omitted provider, and Envoy's reason.
+    pub(crate) fn rejections<'a>(
+        &'a self,
+        omitted: &'a Omissions,
+    ) -> impl Iterator<Item = (&'a str, String)> {
+        omitted.reasons().map(|(position, reason)| {
+            let member = &self.members[*position];
+            let without_role = |text: String, role| text.replace(&member.key(role), &member.name);
+            (&*member.name, ROLES.into_iter().fold(reason.clone(), without_role))
+        })
+    }
+
+    fn kept(&self, omitted: &Omissions) -> impl Iterator<Item = (usize, &Member)> {
+        self.members.iter().enumerate().filter(|it| !omitted.contains(it.0))
+    }
+
+    fn encode_members(&self, members: impl Iterator<Item = [Choices; 2]>) -> Option<Vec<u8>> {
+        let (mut encoded, mut requirements) = (Vec::new(), Vec::new());
+        for choices in members.flatten() {
+            let names = choices.iter().map(|it| RequiresType::ProviderName(it.0.clone()));
+            let any = names.chain([RequiresType::AllowMissingOrFailed(Empty {})]).map(requirement);
+            let any = JwtRequirementOrList { requirements: any.collect() };
+            requirements.push(requirement(RequiresType::RequiresAny(any)));
+            for provider in choices {
+                // Each provider is a message of its own, because a map would encode in random order.
+                let providers = HashMap::from([provider]);
+                encoded.extend(JwtAuthentication { providers, ..<_>::default() }.encode_to_vec());
+            }
+        }
+        requirements.first()?;
+        let all = requirement(RequiresType::RequiresAll(JwtRequirementAndList { requirements }));
+        let path_specifier = Some(PathSpecifier::Prefix(String::new()));
+        let rules = vec![RequirementRule {
+            r#match: Some(RouteMatch { path_specifier, ..RouteMatch::default() }),
+            requirement_type: Some(RequirementType::Requires(all)),
+        }];
+        let mut filter = pack(JwtAuthentication { rules, ..Default::default() });
+        filter.value.extend(encoded);
+        let name = self.name.to_owned();
+        Some(TypedExtensionConfig { name, typed_config: Some(filter) }.encode_to_vec())
+    }
+}
+
+/// The providers that may verify one token, with their names in the filter.
+type Choices = Vec<(String, JwtProvider)>;
+
+impl Member {
+    /// The removal of the refresh cluster also fails the requests that wait for the first keys.
+    /// They continue with the provider that downloads on demand.
+    fn providers(&self, refreshed_keys: Option<&RemoteJwks>) -> [Choices; 2] {
+        let [first, second] = self.tokens.clone();
+        let refreshed = refreshed_keys.map(|keys| {
+            let jwks_source_specifier = Some(JwksSourceSpecifier::RemoteJwks(keys.clone()));
+            let provider = JwtProvider { jwks_source_specifier, ..first.clone() };
+            (self.key(REFRESHED), provider)
+        });
+        [
+            refreshed.into_iter().chain([(self.key(FIRST), first)]).collect(),
+            vec![(self.key(SECOND), second)],
+        ]
+    }
+
+    fn key(&self, role: &str) -> String {
+        format!("{}/{role}", self.name)
+    }
+
+    /// Returns the texts by which Envoy's errors refer to this member.
+    fn clues(&self) -> impl Iterator<Item = String> {
+        let path = match &self.tokens[0].jwks_source_specifier {
+            Some(JwksSourceSpecifier::LocalJwks(source)) => match &source.specifier {
+                Some(Specifier::Filename(path)) => Some(path.clone()),
+                _ => None,
+            },
+            _ => None,
+        };
+        let keys = ROLES.map(|role| self.key(role));
+        keys.into_iter().flat_map(|key| [format!("'{key}'"), format!("[{key}]")]).chain(path)
+    }
+}
+
+fn requirement(requires_type: RequiresType) -> JwtRequirement {
+    JwtRequirement { requires_type: Some(requires_type) }
+}
