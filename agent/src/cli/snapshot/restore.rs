@@ -13,7 +13,7 @@ use lictor_api::client::{Client, Upload};
 use lictor_cli::{Subcommand, api_flags::ApiFlags, output};
 use lictor_server::{
     archive,
-    consul_import::{ACCEPT_WEAKER_SECURITY, RestoreResponse},
+    consul_import::{ACCEPT_WEAKER_SECURITY, ImportWarning, RestoreResponse},
 };
 
 /// Timeout of a restore. It is long enough to upload the largest snapshot over a slow connection
@@ -54,16 +54,18 @@ Examples:
   lictor snapshot restore backup.snap";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
-        upload(self.api.client()?, &self.file, self.accept_weaker_security).await?;
+        upload(self.api.client()?, &self.file, self.accept_weaker_security, &[]).await?;
         output::print_line("Restored snapshot");
         Ok(ExitCode::SUCCESS)
     }
 }
 
+/// Prints the warnings of an import, except those in `printed`.
 pub(super) async fn upload(
     client: Client,
     path: &Path,
     accept_weaker_security: bool,
+    printed: &[ImportWarning],
 ) -> anyhow::Result<()> {
     let opening = || format!("Error opening snapshot file {path:?}");
     let mut file = File::open(path).with_context(opening)?;
@@ -78,7 +80,8 @@ pub(super) async fn upload(
     let restored = client.upload("/v1/snapshot", query, upload).await;
     let answer = restored.context("Error restoring snapshot")?;
     // The body is empty if there is nothing to report.
-    if let Ok(response) = serde_json::from_slice::<RestoreResponse>(&answer.body) {
+    if let Ok(mut response) = serde_json::from_slice::<RestoreResponse>(&answer.body) {
+        response.warnings.retain(|it| !printed.contains(it));
         super::print_import_warnings(&response.warnings);
         if let Some(warning) = response.replication_warning {
             output::print_error_line(format!("Warning: {warning}"));

@@ -15,7 +15,10 @@ use lictor_api::{
 };
 use lictor_cli::{Subcommand, api_flags::AgentFlags, child::ShutdownSignals, output::print_line};
 use lictor_core::state::State;
-use lictor_server::archive::{self, UnpackedArchive};
+use lictor_server::{
+    archive::{self, UnpackedArchive},
+    consul_import::ImportWarning,
+};
 
 use self::{freeze::Leader, status::AgentStatus};
 use super::{inspect, restore, save};
@@ -66,7 +69,7 @@ Examples:
         let lictor = self.api.client()?;
         print_line("1/4 Checking Consul and lictor");
         let checked = Box::pin(self.check_clusters(&lictor)).await;
-        let (leader, trial) =
+        let (leader, trial, warnings) =
             checked.map_err(|error| anyhow!("{error:#}\nNothing was changed."))?;
         if self.check {
             print_line("Consul is ready for the takeover.");
@@ -81,7 +84,7 @@ Examples:
             .map_err(|error| anyhow!("{error:#}\nlictor is unchanged. {RESTART_FOLLOWERS}"))?;
         print_line("4/4 Restoring the snapshot");
         let restored = tokio::select! {
-            restored = restore::upload(lictor, &self.file, self.accept_weaker_security) => restored,
+            restored = restore::upload(lictor, &self.file, self.accept_weaker_security, &warnings) => restored,
             () = stop.wait() => Err(anyhow!("Interrupted. The restore may still finish.")),
         };
         let retry = format!("To try again, run: lictor snapshot restore {:?}", self.file);
@@ -110,8 +113,11 @@ impl TakeOverCommand {
         Ok(Client::new(Config { address: self.consul_addr.clone(), token, stale, ..config })?)
     }
 
-    /// Also returns a trial copy of Consul's data.
-    async fn check_clusters(&self, lictor: &Client) -> anyhow::Result<(Leader, State)> {
+    /// Also returns a trial copy of Consul's data, and the printed warnings about it.
+    async fn check_clusters(
+        &self,
+        lictor: &Client,
+    ) -> anyhow::Result<(Leader, State, Vec<ImportWarning>)> {
         let consul = self.consul_client(true)?;
         // The file of an earlier attempt could be mistaken for the last snapshot.
         ensure!(
@@ -141,7 +147,7 @@ impl TakeOverCommand {
                 "    Gateways on Envoy will get no more updates. Restart each one after its agent.",
             );
         }
-        Ok((leader, trial.state))
+        Ok((leader, trial.state, report.warnings()))
     }
 
     /// Returns the time of the freeze.
