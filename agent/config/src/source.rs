@@ -535,8 +535,7 @@ section! {
             /// Cluster-wide settings of services, proxies and gateways.
             config_entries: ConfigEntriesSource { block },
             /// Action for mesh connections that match no intention. A client agent's `deny` applies to
-            /// its own services. An explicit `allow` on the servers overrides it only if it comes from
-            /// `acl.default_policy`, and the client does not run on Consul's data directory.
+            /// its own services. See [agents with different defaults](../operations/default-deny.md#agents-with-different-defaults).
             default_intention_policy: Option<String> {
                 default: "`acl.default_policy`", bounds: "`allow` or `deny`", reload: Live,
                 example: r#""deny""#

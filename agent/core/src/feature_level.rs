@@ -119,6 +119,8 @@ pub const EDGE_OPTIONS_LEVEL: u32 = 17;
 pub const SESSION_CHECKS_LEVEL: u32 = 17;
 /// The feature level from which routing entries keep a written `Namespace` or `Partition`.
 pub const WRITTEN_TENANCY_LEVEL: u32 = 17;
+/// The feature level from which a cluster records that its data was imported from Consul.
+pub const CONSUL_ORIGIN_LEVEL: u32 = 17;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

@@ -203,11 +203,12 @@ impl Watch {
     /// the service.
     fn compile_changes(&mut self) -> Result<Option<Compiled>, Status> {
         let (agent, settings) = (&*self.agent, self.agent.config.load());
-        let earlier_policy = std::mem::replace(&mut self.server_policy, default_policy(&settings));
-        let is_config_outdated =
-            self.config_inputs.take_change() || earlier_policy != self.server_policy;
+        let has_new_inputs = self.config_inputs.take_change();
         self.upstream_inputs.take_change();
         let (state, remote) = (&agent.store.snapshot(), self.remote_services.snapshot());
+        let earlier_policy =
+            std::mem::replace(&mut self.server_policy, default_policy(&settings, state));
+        let is_config_outdated = has_new_inputs || earlier_policy != self.server_policy;
         let (mut config_topics, mut upstream_topics) = <(WatchSet, WatchSet)>::default();
         let intentions = agent.require_intentions(state);
         intentions.map_err(|missing| Status::unavailable(missing.to_string()))?;

@@ -51,6 +51,7 @@ pub use self::{
 };
 use crate::{
     chain::{self, CompiledChain, Location},
+    intention::DefaultPolicies,
     mesh_gateway::target_mode,
     normalization::request_normalization,
     proxy::{RequestHandling, ext_authz_extensions},
@@ -76,8 +77,8 @@ pub struct RouteQuery<'a> {
     pub datacenter: &'a str,
     /// The endpoints in other datacenters.
     pub remote: Option<&'a RemoteMesh>,
-    /// Whether traffic is allowed if no intention or no permission matches.
-    pub default_allow: bool,
+    /// They decide if no intention or no permission matches.
+    pub default_policies: &'a DefaultPolicies,
     /// The caller whose ACL permissions decide which instance counts and intentions are shown.
     /// `None` shows everything.
     pub viewer: Option<&'a Caller>,
@@ -389,7 +390,8 @@ impl<'a> RouteExplainer<'a> {
         };
         let intentions = Access::Intention { destination: service, write: false };
         query.viewer.is_none_or(|viewer| viewer.may(&intentions)).then(|| {
-            explain_decision(self.state, query.source, service, query.default_allow, traffic)
+            let default_allow = query.default_policies.all_allow(self.state, service);
+            explain_decision(self.state, query.source, service, default_allow, traffic)
         })
     }
 

@@ -7,11 +7,13 @@
 //!
 //! See Consul's "Service intentions", section "Precedence and match order".
 
+mod default_policy;
 mod new_names;
 mod request;
 mod row;
 mod validate;
 
+pub use default_policy::DefaultPolicies;
 pub(crate) use new_names::unlisted_names;
 pub use request::{RequestDecision, compile_request_rules, decide_request};
 pub(crate) use request::{convert_permissions, convert_request_rules};

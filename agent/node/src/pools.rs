@@ -309,7 +309,7 @@ pub fn tags(config: &RuntimeConfig, node_id: &str) -> BTreeMap<String, String> {
         // `build` holds the emulated Consul version, so it cannot show the progress of an upgrade.
         ("lictor", env!("CARGO_PKG_VERSION").to_owned()),
         ("acls", u8::from(config.acl.enabled).to_string()),
-        (DEFAULT_POLICY_KEY, crate::default_policy::default_policy(config).as_str().to_owned()),
+        (DEFAULT_POLICY_KEY, crate::default_policy::configured_policy(config).as_str().to_owned()),
     ]);
     if config.server {
         tags.extend([

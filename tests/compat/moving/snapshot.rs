@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
-use harness::{Process, eventually, ports, tools};
+use harness::{Agent, Process, binary::binary, eventually, ports, tools};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
@@ -46,6 +46,12 @@ api agent/connect/ca/leaf/web | jq -r .CertPEM > leaf.pem
 openssl verify -no_check_time -CAfile root.pem leaf.pem
 "#;
 
+const AUTHORIZE_SCRIPT: &str = r#"
+set -o pipefail
+uri=spiffe://$(api agent/connect/ca/roots | jq -r .TrustDomain)/ns/default/dc/dc1/svc/web
+api agent/connect/authorize -d '{"Target": "api", "ClientCertURI": "'$uri'"}' | jq .Authorized
+"#;
+
 const VAULT_FUNCTION: &str = r#"
 vault() {
   curl -sf -H "X-Vault-Token: $(jq -r .root_token init.json)" "$(cat vault-address)/v1/$1" "${@:2}"
@@ -79,7 +85,7 @@ impl ScriptEnvironment<'_> {
 }
 
 /// Restores `old.snap`, and returns the environment with the restored management token.
-fn restore<'a>(agent: &'a harness::Agent, dir: &'a Path) -> ScriptEnvironment<'a> {
+fn restore<'a>(agent: &'a Agent, dir: &'a Path) -> ScriptEnvironment<'a> {
     let (http, programs) = (agent.ports.http, agent.dir());
     let empty = ScriptEnvironment { http, token: NEW_CLUSTER_TOKEN, programs, dir };
     eventually("the first token", || empty.run("consul kv put ready").0.then_some(()));
@@ -203,4 +209,33 @@ fn import_that_weakens_security_needs_the_flag() {
         assert!(is_done && printed.contains("envoy_public_listener_json"), "{printed}");
         new.try_with_functions("consul kv get -token=$OLD ready").unwrap();
     }
+}
+
+#[test]
+#[ignore = "needs curl, jq, micromamba and a download of Consul"]
+fn servers_do_not_override_the_deny_of_a_new_client_after_a_restore() {
+    let consul = ConsulServer::start();
+    let old = consul.environment();
+    eventually("Consul's CA", || {
+        old.try_with_functions("api connect/ca/roots | jq -e '.Roots[0]'").ok()
+    });
+    old.try_with_functions("api snapshot -o old.snap").unwrap();
+
+    let acl = json!({ "enabled": true, "tokens": { "initial_management": NEW_CLUSTER_TOKEN } });
+    let server = Agent::server(json!({ "acl": acl, "default_intention_policy": "allow" }));
+    std::os::unix::fs::symlink(binary("lictor"), server.dir().join("consul")).unwrap();
+    let mut client = Agent::client(&server);
+    let acl = json!({ "enabled": true, "default_policy": "deny" });
+    client.write_config("acl.json", &json!({ "acl": acl }));
+    client.stop();
+    client.restart();
+    let (programs, dir) = (server.dir(), consul.dir.path());
+    let is_authorized = |agent: &Agent, token| {
+        let environment = ScriptEnvironment { http: agent.ports.http, token, programs, dir };
+        eventually("a decision", || environment.try_with_functions(AUTHORIZE_SCRIPT).ok()).trim()
+            == "true"
+    };
+    assert!(is_authorized(&client, NEW_CLUSTER_TOKEN));
+    restore(&server, dir);
+    assert_eq!([&server, &client].map(|it| is_authorized(it, OLD_CLUSTER_TOKEN)), [true, false]);
 }

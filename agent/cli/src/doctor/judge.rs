@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use lictor_api::{
-    contract::{K8S_CHECK_TYPE, ROLE_SERVER, SIDECAR_PROXY_SUFFIX, TAG_ROLE},
+    contract::{K8S_CHECK_TYPE, SIDECAR_PROXY_SUFFIX},
     failure::JoinCause,
-    types::{agent::Member, proxy_problem::ProxyProblemCode, rebuild::RebuildStatus},
+    types::{proxy_problem::ProxyProblemCode, rebuild::RebuildStatus},
 };
 
 use super::{
@@ -24,6 +24,7 @@ use crate::{
         shell_quote,
         traffic::visible,
     },
+    members::is_server,
     resolve::DnsResult,
 };
 
@@ -119,7 +120,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         findings.extend(server_health_findings(facts));
     }
     findings.extend(failed_member_findings(facts));
-    findings.extend(facts.members.as_deref().ok().and_then(default_policy::finding));
+    findings.extend(facts.members.iter().flat_map(|it| default_policy::findings(it)));
     let (replication, other_datacenters) = facts.federation.findings();
     findings.extend(replication);
     findings.extend(envoy::findings(&facts.envoy_problems));
@@ -226,7 +227,7 @@ fn voter_count(facts: &DoctorFacts) -> usize {
 }
 
 fn failed_servers(facts: &DoctorFacts) -> Vec<&str> {
-    facts.failed().filter(|it| is_server(it)).map(|it| it.name.as_str()).collect()
+    facts.failed().filter(|it| is_server(&it.tags)).map(|it| it.name.as_str()).collect()
 }
 
 /// Reports a server that is still waiting to bootstrap or join its first cluster.
@@ -241,7 +242,7 @@ fn pending_bootstrap_finding(facts: &DoctorFacts) -> Option<Finding> {
             "add an existing server to retry_join, or set bootstrap_expect for a new cluster",
         ),
         expected => {
-            let known = facts.members.iter().flatten().filter(|it| is_server(it)).count();
+            let known = facts.members.iter().flatten().filter(|it| is_server(&it.tags)).count();
             (
                 format!(
                     "no cluster yet: waiting for {expected} servers (bootstrap_expect), found \
@@ -560,10 +561,6 @@ fn disk_space_finding(own: &AgentSelf) -> Option<Finding> {
     };
     let mend = "free up space on that disk (df -h, du -xh), or move data_dir to a larger one";
     Some(Finding::new(verdict, "disk", format!("low disk space: {text}"), mend))
-}
-
-fn is_server(member: &Member) -> bool {
-    member.tags.get(TAG_ROLE).is_some_and(|role| role == ROLE_SERVER)
 }
 
 #[cfg(test)]

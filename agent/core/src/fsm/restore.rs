@@ -27,10 +27,10 @@ use serde::{Deserialize, Serialize};
 use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
-        CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, GATEWAY_API_LEVEL, LARGE_STATE_LEVEL,
-        OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL,
-        REBUILD_LEVEL, REPLICATION_LEVEL, SECONDARY_RESTORE_LEVEL, SERVICE_ROUTES_LEVEL,
-        SHARED_CA_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, CONSUL_ORIGIN_LEVEL, GATEWAY_API_LEVEL,
+        LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL,
+        QUALIFIED_NAMES_LEVEL, REBUILD_LEVEL, REPLICATION_LEVEL, SECONDARY_RESTORE_LEVEL,
+        SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
         GatewayRecords, ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
@@ -238,6 +238,9 @@ fn commit_restore(
         cluster: state.cluster.clone(),
         ..saved.clone()
     };
+    if state.cluster.feature_level >= CONSUL_ORIGIN_LEVEL {
+        state.cluster.is_from_consul |= saved.cluster.is_from_consul;
+    }
     let change = &mut Change::new(index, touched);
     if state.cluster.feature_level >= REBUILD_LEVEL {
         kubernetes::mark_heartbeats(state, change, &replaced);

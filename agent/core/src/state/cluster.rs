@@ -28,6 +28,9 @@ pub struct Cluster {
     /// The secondaries with custom resources that this primary may have lost. All proxies wait.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub awaited_secondaries: Arc<BTreeSet<String>>,
+    /// Whether the data was imported from Consul. A client agent's default deny then always applies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_consul: bool,
 }
 
 /// The changes to config entries and ACL data under one leader.

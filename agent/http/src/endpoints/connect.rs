@@ -3,7 +3,6 @@
 
 pub(super) mod agent;
 pub(super) mod ca;
-mod default_policy;
 pub(super) mod explain;
 pub(super) mod intentions;
 pub(super) mod observed;

@@ -33,7 +33,7 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
     let (meta, state) = cx.read(&request, topics, |state| Box::new(State::clone(state))).await?;
     let (viewer, remote) = (cx.viewer()?, cx.remote_mesh());
     let datacenter = cx.agent.config.load().datacenter.clone();
-    let default_allow = cx.agent.config.load().connect.default_allow;
+    let policies = cx.agent.default_policies();
     let selection = match (request.param("name"), request.param("service")) {
         (Some(name), _) => Selection::Gateway(name),
         (None, Some(service)) => Selection::Backend(service),
@@ -51,7 +51,7 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
     };
     let known = remote.unwrap_or_default();
     let (mut report, is_filtered) =
-        pool::run(|| report_gateways(inspect(Some(&*known)), default_allow, selection)).await;
+        pool::run(|| report_gateways(inspect(Some(&*known)), &policies, selection)).await;
     if request.has(PATHS_PARAMETER) {
         let uses = pool::run(|| MeshGatewayUses::find(inspect(None))).await;
         let keys = Vec::from_iter(uses.remote_datacenters().map(RemoteKey::mesh_gateways));

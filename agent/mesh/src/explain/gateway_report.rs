@@ -22,6 +22,7 @@ use super::{
 use crate::{
     gateway::{GatewayRoutes, pod_gateway},
     inspection::Inspection,
+    intention::DefaultPolicies,
 };
 
 /// Maximum number of problems in a report, and of routes or backends of one gateway.
@@ -41,7 +42,7 @@ pub enum Selection<'a> {
 /// Returns the report, and whether the viewer's permissions hid a gateway.
 pub fn report_gateways(
     inspection: Inspection<'_>,
-    default_allow: bool,
+    default_policies: &DefaultPolicies,
     selection: Selection<'_>,
 ) -> (GatewayReport, bool) {
     let Inspection { state, viewer, .. } = inspection;
@@ -57,7 +58,7 @@ pub fn report_gateways(
             views.extend(view);
         }
     }
-    let mut reporter = Reporter { inspection, default_allow, selection, is_truncated: false };
+    let mut reporter = Reporter { inspection, default_policies, selection, is_truncated: false };
     let mut problems = reporter.problems(&views);
     reporter.limit(&mut problems);
     let gateways = views.into_iter().filter_map(|view| reporter.summarize(view)).collect();
@@ -76,7 +77,7 @@ fn all_gateways(state: &State) -> Vec<(ServiceKind, &str)> {
 
 struct Reporter<'a> {
     inspection: Inspection<'a>,
-    default_allow: bool,
+    default_policies: &'a DefaultPolicies,
     selection: Selection<'a>,
     is_truncated: bool,
 }
@@ -199,7 +200,7 @@ impl Reporter<'_> {
             resolution: Resolution::Chain,
             datacenter,
             remote,
-            default_allow: self.default_allow,
+            default_policies: self.default_policies,
             viewer,
         };
         let chain = explain_chain(state, query, view.protocol_override(service, is_http)).ok()?;

@@ -26,7 +26,7 @@ const QUERY: RouteQuery<'_> = RouteQuery {
     resolution: Resolution::Chain,
     datacenter: "dc1",
     remote: None,
-    default_allow: true,
+    default_policies: DefaultPolicies::ALLOW,
     viewer: None,
 };
 

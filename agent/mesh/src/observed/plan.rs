@@ -18,13 +18,17 @@ use super::{
     policy::{Evaluator, Origin, Rules, Unmatched},
     time::format_day,
 };
-use crate::{intention, plaintext::has_direct_proxy, validation};
+use crate::{
+    intention::{self, DefaultPolicies},
+    plaintext::has_direct_proxy,
+    validation,
+};
 
 /// The default intention policy before and after a change.
 #[derive(Debug, Clone, Copy)]
-pub struct Scenario {
-    pub default_allow_before: bool,
-    pub default_allow_after: bool,
+pub struct Scenario<'a> {
+    pub default_policies: &'a DefaultPolicies,
+    pub switches_to_deny: bool,
     /// Whether all services require mTLS afterwards, so that the default policy applies to each call.
     pub requires_mtls: bool,
 }
@@ -65,12 +69,16 @@ impl<'a> Rehearsal<'a> {
     }
 
     /// Returns the pairs whose decision the writes would change, in the order of `pairs`.
-    pub fn changes(&self, pairs: &[ObservedPair<'_>], scenario: Scenario) -> Vec<PlannedChange> {
-        let mut old = Evaluator::new(self.before, scenario.default_allow_before);
-        let mut new = Evaluator::new(&self.after, scenario.default_allow_after);
+    pub fn changes(
+        &self,
+        pairs: &[ObservedPair<'_>],
+        scenario: Scenario<'_>,
+    ) -> Vec<PlannedChange> {
+        let [mut old, mut new] = [self.before, &self.after].map(Evaluator::new);
         let [mut open_before, mut open_after] = [self.before, &self.after].map(PlaintextCalls::new);
-        let changes = pairs.iter().filter_map(|pair| {
-            let ((_, before), (origin, after)) = (old.evaluate(pair), new.evaluate(pair));
+        let mut change = |pair: &ObservedPair<'_>, default_allow: bool| {
+            let (_, before) = old.evaluate(pair, default_allow);
+            let (origin, after) = new.evaluate(pair, default_allow && !scenario.switches_to_deny);
             let loses_bypass = open_before.bypasses_intentions(pair)
                 && (scenario.requires_mtls || !open_after.bypasses_intentions(pair));
             let refused =
@@ -94,8 +102,17 @@ impl<'a> Rehearsal<'a> {
                 after: decision,
                 reason,
             })
-        });
-        changes.collect()
+        };
+        let mut changes = Vec::new();
+        for pairs in pairs.chunk_by(|a, b| a.destination == b.destination) {
+            // A change at any instance counts.
+            let defaults =
+                scenario.default_policies.of_instances(self.before, pairs[0].destination);
+            changes.extend(
+                pairs.iter().filter_map(|pair| defaults.iter().find_map(|it| change(pair, *it))),
+            );
+        }
+        changes
     }
 }
 

@@ -119,28 +119,31 @@ fn matches_every_request(permission: &v1::Permission) -> bool {
 /// Evaluates many pairs against one state. It compiles each intention only once.
 pub(super) struct Evaluator<'a> {
     state: &'a State,
-    default_allow: bool,
     /// Keyed by the name of the entry.
     unlisted: BTreeMap<&'a str, BTreeSet<String>>,
-    /// Keyed by the names of the entry and the source.
-    compiled: BTreeMap<(&'a str, &'a str), Rc<Rules>>,
+    /// Keyed by the names of the entry and the source, and the default policy.
+    compiled: BTreeMap<(&'a str, &'a str, bool), Rc<Rules>>,
 }
 
 impl<'a> Evaluator<'a> {
-    pub(super) fn new(state: &'a State, default_allow: bool) -> Self {
-        Self { state, default_allow, unlisted: BTreeMap::new(), compiled: BTreeMap::new() }
+    pub(super) fn new(state: &'a State) -> Self {
+        Self { state, unlisted: BTreeMap::new(), compiled: BTreeMap::new() }
     }
 
-    pub(super) fn evaluate(&mut self, pair: &ObservedPair<'_>) -> (Origin<'a>, Rc<Rules>) {
+    pub(super) fn evaluate(
+        &mut self,
+        pair: &ObservedPair<'_>,
+        default_allow: bool,
+    ) -> (Origin<'a>, Rc<Rules>) {
         let origin = self.find_origin(pair);
         let l4 = |allows_rest: bool, uses_default: bool| {
             Rc::new(Rules { allows_rest, uses_default, ..Rules::default() })
         };
         let rules = match origin {
-            Origin::DefaultPolicy => l4(self.default_allow, true),
+            Origin::DefaultPolicy => l4(default_allow, true),
             Origin::UnlistedName(_) => l4(false, false),
             Origin::Intention(it) if !it.inspects_requests() => l4(it.allows(), false),
-            Origin::Intention(it) => self.request_rules(it, pair.destination),
+            Origin::Intention(it) => self.request_rules(it, pair.destination, default_allow),
         };
         (origin, rules)
     }
@@ -167,16 +170,20 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Sidecars deny the source if its permissions are invalid, or if the destination is not HTTP.
-    fn request_rules(&mut self, row: IntentionRef<'a>, destination: &str) -> Rc<Rules> {
+    fn request_rules(
+        &mut self,
+        row: IntentionRef<'a>,
+        destination: &str,
+        default_allow: bool,
+    ) -> Rc<Rules> {
         if !chain::is_http(&chain::protocol(&self.state.config_entries, destination)) {
             return Rc::default();
         }
-        let default_allow = self.default_allow;
         let compile = || match intention::compile_request_rules(row, default_allow) {
             Some(Ok((rules, _))) => Rc::new(Rules::from_request_rules(rules)),
             _ => Rc::default(),
         };
-        let key = (row.entry.name.as_str(), row.source.name.as_str());
+        let key = (row.entry.name.as_str(), row.source.name.as_str(), default_allow);
         Rc::clone(self.compiled.entry(key).or_insert_with(compile))
     }
 }

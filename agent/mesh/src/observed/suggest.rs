@@ -24,7 +24,7 @@ use super::{
     policy::{Evaluator, Origin, Rules, Unmatched},
     time::format_day,
 };
-use crate::intention::IntentionRef;
+use crate::intention::{DefaultPolicies, IntentionRef};
 
 /// Maximum encoded size of the permissions that one suggestion copies from wildcard intentions.
 /// Each of thousands of sources could otherwise get a copy of a large list.
@@ -39,22 +39,26 @@ enum Advice<'a> {
     AllowRest(IntentionRef<'a>),
 }
 
-/// Returns the entries for `pairs`, which must be sorted by destination. `default_allow` is the
-/// present default policy. The caller fills in [`Suggestion::observation`].
+/// Returns the entries for `pairs`, which must be sorted by destination. The caller fills in
+/// [`Suggestion::observation`].
 pub fn suggest_intentions(
     state: &State,
     pairs: &[ObservedPair<'_>],
-    default_allow: bool,
+    default_policies: &DefaultPolicies,
     include_denied: bool,
 ) -> Suggestion {
     let mut builder = SuggestionBuilder {
-        evaluator: Evaluator::new(state, default_allow),
+        evaluator: Evaluator::new(state),
+        default_allow: false,
         plaintext: PlaintextCalls::new(state),
         include_denied,
         copied_bytes: 0,
         suggestion: Suggestion::default(),
     };
     for pairs in pairs.chunk_by(|a, b| a.destination == b.destination) {
+        // The calls to any instance that allows them would break.
+        builder.default_allow =
+            default_policies.of_instances(state, pairs[0].destination).contains(&true);
         builder.add_destination(state.config_entries.intentions_for(pairs[0].destination), pairs);
     }
     builder.suggestion
@@ -62,6 +66,8 @@ pub fn suggest_intentions(
 
 struct SuggestionBuilder<'a> {
     evaluator: Evaluator<'a>,
+    /// The default policy of the current destination.
+    default_allow: bool,
     plaintext: PlaintextCalls<'a>,
     include_denied: bool,
     copied_bytes: usize,
@@ -108,7 +114,7 @@ impl SuggestionBuilder<'_> {
         stored: Option<&ServiceIntentions>,
         pair: &ObservedPair<'_>,
     ) -> Option<SourceIntention> {
-        let (origin, rules) = self.evaluator.evaluate(pair);
+        let (origin, rules) = self.evaluator.evaluate(pair, self.default_allow);
         let mut source = SourceIntention { name: pair.source.to_owned(), ..Default::default() };
         let advice = match (origin, rules.decision()) {
             (Origin::DefaultPolicy, PairDecision::Deny)

@@ -17,10 +17,16 @@ use proptest::{prelude::*, test_runner::RngSeed};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{intention::decide_request, validation};
+use crate::{
+    intention::{DefaultPolicies, decide_request},
+    validation,
+};
 
-const DEFAULT_DENY: Scenario =
-    Scenario { default_allow_before: true, default_allow_after: false, requires_mtls: true };
+const DEFAULT_DENY: Scenario<'_> = Scenario {
+    default_policies: DefaultPolicies::ALLOW,
+    switches_to_deny: true,
+    requires_mtls: true,
+};
 
 fn apply(state: &mut State, command: Command) {
     let index = state.index + 1;
@@ -106,7 +112,7 @@ fn plan(
     state: &State,
     entries: Vec<Value>,
     pairs: &[ObservedPair<'_>],
-    scenario: Scenario,
+    scenario: Scenario<'_>,
 ) -> Vec<PlannedChange> {
     let mut rehearsal = Rehearsal::new(state);
     for entry in entries {
@@ -134,7 +140,7 @@ fn suggestion_keeps_the_existing_entry_as_it_was_written() {
     entry["Meta"] = json!({"team": "data"});
     let state = state_with([entry.clone()]);
     let pairs = [called("api", "db"), called("cart.prod", "db"), unmatched("web", "db")];
-    let suggestion = suggest_intentions(&state, &pairs, true, false);
+    let suggestion = suggest_intentions(&state, &pairs, DefaultPolicies::ALLOW, false);
     assert_eq!(sources_of(&suggestion.added), ["api", "web"]);
     assert_eq!(suggestion.added[0].last_seen, "2026-01-01");
     assert!(suggestion.skipped.is_empty());
@@ -152,13 +158,17 @@ fn denied_pairs_need_the_flag_and_never_replace_an_exact_deny() {
     let state = state_with([intentions("db", sources.into_iter().chain([closed]))]);
     let pairs =
         [called("a.dev", "db"), called("a.test", "db"), called("exact", "db"), denied("web", "db")];
-    let suggestion = suggest_intentions(&state, &pairs, true, false);
+    let suggestion = suggest_intentions(&state, &pairs, DefaultPolicies::ALLOW, false);
     assert!(suggestion.entries.is_empty());
     assert_eq!(sources_of(&suggestion.skipped), ["a.dev", "a.test", "exact", "web"]);
-    let suggestion = suggest_intentions(&state, &pairs, true, true);
+    let suggestion = suggest_intentions(&state, &pairs, DefaultPolicies::ALLOW, true);
     assert_eq!(sources_of(&suggestion.added), ["a.dev", "web"]);
     assert_eq!(sources_of(&suggestion.skipped), ["a.test", "exact"]);
-    assert!(suggest_intentions(&state, &[called("web", "db")], false, false).entries.is_empty());
+    assert!(
+        suggest_intentions(&state, &[called("web", "db")], DefaultPolicies::DENY, false)
+            .entries
+            .is_empty()
+    );
 }
 
 #[test]
@@ -168,7 +178,8 @@ fn unlisted_name_of_a_denied_namespace_is_not_suggested() {
     let mut state = state_with([intentions("db", [marked])]);
     let claim = json!({"Service": "web", "Namespace": "shop", "By": "administrator"});
     apply(&mut state, Command::Claim(ClaimCommand::Set(serde_json::from_value(claim).unwrap())));
-    let suggestion = suggest_intentions(&state, &[called("web", "db")], true, true);
+    let suggestion =
+        suggest_intentions(&state, &[called("web", "db")], DefaultPolicies::ALLOW, true);
     assert!(suggestion.entries.is_empty());
     assert_eq!(sources_of(&suggestion.skipped), ["web"]);
 }
@@ -181,7 +192,7 @@ fn permissions_are_widened_only_with_evidence() {
     ]);
     let pairs =
         [called("a", "api"), unreported("b", "api"), unmatched("c", "api"), unreported("d", "db")];
-    let suggestion = suggest_intentions(&state, &pairs, true, false);
+    let suggestion = suggest_intentions(&state, &pairs, DefaultPolicies::ALLOW, false);
     assert_eq!(sources_of(&suggestion.added), ["c", "d"]);
     assert_eq!(sources_of(&suggestion.skipped), ["b"]);
     let copied = permissions("d", &[("deny", "/admin"), ("allow", "/")]);
@@ -194,7 +205,7 @@ fn new_jwt_requirement_and_operator_ownership_get_notes() {
     let mut entry = with_jwt(intentions("db", [action("api", "allow")]));
     entry["Meta"] = json!({"k8s-resource": "shop/db"});
     let (state, pairs) = (state_with([entry]), [called("web", "db")]);
-    let suggestion = suggest_intentions(&state, &pairs, true, false);
+    let suggestion = suggest_intentions(&state, &pairs, DefaultPolicies::ALLOW, false);
     let notes: Vec<_> = suggestion.skipped.iter().map(|it| it.note.as_str()).collect();
     assert!(notes[0].contains("requires a JWT") && notes[1].contains("\"shop/db\""), "{notes:?}");
     let changes = plan(&state, documents(&suggestion), &pairs, DEFAULT_DENY);
@@ -296,13 +307,13 @@ proptest! {
         let traffic: Vec<_> = all.zip(requests).collect();
         let pairs = traffic.iter().filter_map(|(pair, paths)| observe(&before, *pair, paths));
         let pairs: Vec<_> = pairs.collect();
-        let suggestion = suggest_intentions(&before, &pairs, true, false);
+        let suggestion = suggest_intentions(&before, &pairs, DefaultPolicies::ALLOW, false);
         let changes = plan(&before, documents(&suggestion), &pairs, DEFAULT_DENY);
         prop_assert_eq!(changes, Vec::<PlannedChange>::new());
 
         let mut after = before.clone();
         documents(&suggestion).into_iter().for_each(|entry| write(&mut after, entry));
-        prop_assert!(suggest_intentions(&after, &pairs, true, false).entries.is_empty());
+        prop_assert!(suggest_intentions(&after, &pairs, DefaultPolicies::ALLOW, false).entries.is_empty());
         for (pair, paths) in &traffic {
             let needs_default = observe(&before, *pair, paths).is_some_and(|it| it.has_unmatched);
             for path in PATHS {
@@ -326,7 +337,7 @@ fn plaintext_calls_need_a_change_only_while_they_work() {
     );
     let pairs = ["evil", "shop/job", "shop/web", "web"]
         .map(|source| ObservedPair { has_plaintext: true, ..unreported(source, "db") });
-    let suggestion = suggest_intentions(&state, &pairs, false, false);
+    let suggestion = suggest_intentions(&state, &pairs, DefaultPolicies::DENY, false);
     assert_eq!(sources_of(&suggestion.added), ["web"]);
     assert_eq!(sources_of(&suggestion.skipped), ["evil", "shop/job"]);
     for (entries, requires_mtls, expected) in [
@@ -334,7 +345,8 @@ fn plaintext_calls_need_a_change_only_while_they_work() {
         (vec![mode("strict")], false, &["evil", "shop/job", "web"]),
         (documents(&suggestion), true, &["evil", "shop/job"]),
     ] {
-        let scenario = Scenario { default_allow_before: false, requires_mtls, ..DEFAULT_DENY };
+        let scenario =
+            Scenario { default_policies: DefaultPolicies::DENY, requires_mtls, ..DEFAULT_DENY };
         let lost =
             plan(&state, entries, &pairs, scenario).into_iter().filter(|it| it.after == Deny);
         assert_eq!(Vec::from_iter(lost.map(|it| it.source)), expected);
@@ -345,6 +357,40 @@ fn plaintext_calls_need_a_change_only_while_they_work() {
         plan(&state, documents(&suggestion), &direct, DEFAULT_DENY)[0].reason.contains("upstream")
     );
     write(&mut state, mode("strict"));
-    assert_eq!(suggest_intentions(&state, &pairs, false, false).added, []);
-    assert_eq!(sources_of(&suggest_intentions(&state, &pairs, false, true).added), ["web"]);
+    assert_eq!(suggest_intentions(&state, &pairs, DefaultPolicies::DENY, false).added, []);
+    assert_eq!(
+        sources_of(&suggest_intentions(&state, &pairs, DefaultPolicies::DENY, true).added),
+        ["web"]
+    );
+}
+
+#[test]
+fn plan_and_suggestion_follow_the_agent_of_each_instance() {
+    let allowed = |name| intentions(name, [action("web", "allow")]);
+    let mut state = state_with(["closed", "mixed", "open"].map(allowed));
+    for service in ["closed", "mixed", "open"] {
+        for version in ["v1", "v2"] {
+            crate::fixtures::register(&mut state, service, version, "passing");
+        }
+    }
+    let denying_nodes = ["closed-v1", "closed-v2", "mixed-v1"].map(String::from).into();
+    let default_policies = &DefaultPolicies { servers_allow: true, denying_nodes };
+    let switch = Scenario { default_policies, ..DEFAULT_DENY };
+    let lost = |entries, source, scenario| {
+        let pairs = ["closed", "mixed", "open"].map(|it| called(source, it));
+        Vec::from_iter(plan(&state, entries, &pairs, scenario).into_iter().map(|it| it.destination))
+    };
+    let edit = Scenario { switches_to_deny: false, ..switch };
+    let without_web = ["closed", "mixed", "open"].map(|it| intentions(it, [action("x", "allow")]));
+    assert_eq!(lost(without_web.into(), "web", edit), ["closed", "mixed"]);
+    assert_eq!(lost(vec![], "job", edit), [""; 0]);
+    assert_eq!(lost(vec![], "job", switch), ["mixed", "open"]);
+
+    let pairs = [denied("job", "closed"), called("job", "mixed")];
+    let added = |include_denied| {
+        let suggestion = suggest_intentions(&state, &pairs, default_policies, include_denied);
+        Vec::from_iter(suggestion.added.into_iter().map(|it| it.destination))
+    };
+    assert_eq!(added(false), ["mixed"]);
+    assert_eq!(added(true), ["closed", "mixed"]);
 }

@@ -96,6 +96,20 @@ fn restore_keeps_pod_revocations() {
 }
 
 #[test]
+fn consul_origin_needs_its_feature_level_and_outlasts_later_restores() {
+    let mut imported = State::default();
+    imported.cluster.is_from_consul = true;
+    for (level, expected) in [(CONSUL_ORIGIN_LEVEL - 1, false), (CONSUL_ORIGIN_LEVEL, true)] {
+        let mut server = TestServer::default();
+        server.state.cluster.feature_level = level;
+        for saved in [&imported, &State::default()] {
+            assert_eq!(server.restore("r", &saved.to_snapshot().unwrap()), Response::Done);
+            assert_eq!(server.state.cluster.is_from_consul, expected);
+        }
+    }
+}
+
+#[test]
 fn restore_replaces_state_and_keeps_record_indexes() {
     let (bytes, old) = snapshot_with_keys(&["a", "b"], 10_000);
     let mut replica = TestServer::default();

@@ -97,7 +97,11 @@ impl ImportedTables {
             acl_bootstrap_index: self.acl_bootstrap_index,
             autopilot: self.autopilot,
             ca: self.ca,
-            cluster: Cluster { feature_level: CONSUL_IMPORT_LEVEL, ..Cluster::default() },
+            cluster: Cluster {
+                feature_level: CONSUL_IMPORT_LEVEL,
+                is_from_consul: true,
+                ..Cluster::default()
+            },
             ..State::default().to_snapshot_body()
         };
         let mut state = body.into_state();

@@ -30,7 +30,6 @@ use lictor_mesh::{
 use lictor_runtime::pool;
 
 use super::{
-    default_policy::DefaultPolicies,
     intentions::source_and_destination,
     sample_request::{has_host, sample_request},
 };
@@ -94,7 +93,7 @@ pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Res
     };
     let (viewer, remote) = (cx.viewer()?, cx.remote_mesh().unwrap_or_default());
     let datacenter = cx.agent.config.load().datacenter.clone();
-    let policies = DefaultPolicies::of(&cx.agent);
+    let policies = cx.agent.default_policies();
     let query = RouteQuery {
         source: &source,
         destination: &destination,
@@ -103,33 +102,20 @@ pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Res
         resolution,
         datacenter: &datacenter,
         remote: Some(&*remote),
-        default_allow: policies.servers_allow,
+        default_policies: &policies,
         viewer: viewer.as_ref(),
     };
     // A router can have many regular expressions, which are slow to compile.
-    let mut explanation = pool::run(|| explain(&state, query, &policies)).await?;
+    let mut explanation = pool::run(|| explain_routes(&state, query)).await?;
     let missing = missing_services(&explanation, &remote);
     if !missing.is_empty() {
         let is_chain = matches!(resolution, Resolution::Chain);
         let max_wait = if is_chain { RESOLVER_WAIT } else { UPSTREAM_WAIT };
         let loaded = Box::pin(remote_mesh::load(&cx, missing, max_wait)).await?;
         let query = RouteQuery { remote: Some(&loaded), ..query };
-        explanation = pool::run(|| explain(&state, query, &policies)).await?;
+        explanation = pool::run(|| explain_routes(&state, query)).await?;
     }
     Ok(Response::json(&explanation)?.with_meta(&meta))
-}
-
-fn explain(
-    state: &State,
-    query: RouteQuery<'_>,
-    policies: &DefaultPolicies,
-) -> Result<RouteExplanation, HttpError> {
-    let mut explanation = explain_routes(state, query)?;
-    if !policies.are_uniform() {
-        let denying = explain_routes(state, RouteQuery { default_allow: false, ..query })?;
-        policies.restrict(state, &mut explanation, denying);
-    }
-    Ok(explanation)
 }
 
 /// The explanation reveals the query's failover, so a named query needs `query:read`.

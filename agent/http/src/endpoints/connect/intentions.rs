@@ -42,7 +42,7 @@ use super::super::{
     Context, HttpError, Request, Response, config_entry::validate_change,
     write_warning::with_warning,
 };
-use super::{default_policy::DefaultPolicies, sample_request::sample_request};
+use super::sample_request::sample_request;
 use crate::{RequestExt, ResponseExt};
 
 /// Maximum number of `?name=` parameters in a request to `/v1/connect/intentions/match`. The limit
@@ -170,7 +170,7 @@ pub(crate) async fn check_connection_allowed(
     let (meta, allowed) = read(&cx, &request, |state| {
         cx.agent.require_intentions(state)?;
         cx.agent.require_rebuilt(state)?;
-        let default_allow = DefaultPolicies::of(&cx.agent).allow(state, &destination);
+        let default_allow = cx.agent.default_policies().all_allow(state, &destination);
         Ok::<_, HttpError>(intention::decide(state, &source, &destination, default_allow).allow)
     })
     .await?;
@@ -196,7 +196,7 @@ async fn check_request_allowed(
     cx.authorize(&access)?;
     cx.agent.require_intentions(&state)?;
     cx.agent.require_rebuilt(&state)?;
-    let default_allow = DefaultPolicies::of(&cx.agent).allow(&state, destination);
+    let default_allow = cx.agent.default_policies().all_allow(&state, destination);
     let traffic = Traffic::Request(&mut sample);
     // Permissions can have many regular expressions, which are slow to compile.
     let decision =

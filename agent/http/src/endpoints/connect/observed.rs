@@ -63,13 +63,13 @@ pub(crate) async fn suggest(cx: Context, request: Request) -> Result<Response, H
         && matches!(request.param("include-denied"), None | Some("" | "true" | "1"));
     let (state, scope) = collect_latest_calls(&cx).await?;
     let viewer = cx.viewer()?;
-    let default_allow = cx.agent.config.load().connect.default_allow;
+    let policies = cx.agent.default_policies();
     pool::run(|| {
         let (observation, mut pairs) = readable_pairs(&state, viewer.as_ref(), scope);
         let wanted = Pattern::parse(&destination);
         pairs.retain(|pair| wanted.matches(pair.destination));
         let is_filtered = observation.is_filtered;
-        let suggestion = suggest_intentions(&state, &pairs, default_allow, include_denied);
+        let suggestion = suggest_intentions(&state, &pairs, &policies, include_denied);
         let response = Response::json(&Suggestion { observation, ..suggestion });
         response.map(|response| response.filtered(is_filtered))
     })
@@ -84,10 +84,9 @@ pub(crate) async fn plan(cx: Context, request: Request) -> Result<Response, Http
     let entries = read_entries(&cx, body.entries)?;
     let (state, scope) = collect_latest_calls(&cx).await?;
     let viewer = cx.viewer()?;
-    let default_allow = cx.agent.config.load().connect.default_allow;
     let scenario = Scenario {
-        default_allow_before: default_allow,
-        default_allow_after: default_allow && !body.default_deny,
+        default_policies: &cx.agent.default_policies(),
+        switches_to_deny: body.default_deny,
         requires_mtls: body.default_deny,
     };
     pool::run(|| -> Result<Response, HttpError> {

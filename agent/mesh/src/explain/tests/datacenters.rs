@@ -6,6 +6,7 @@ use super::{QUERY, request, routed_state};
 use crate::{
     explain::{Resolution, RouteQuery, explain_routes},
     fixtures::{caller, entry, mesh_with_api, remote_api, store},
+    intention::DefaultPolicies,
 };
 
 fn first_split(state: &State, query: RouteQuery<'_>) -> ExplainedSplit {
@@ -84,7 +85,10 @@ fn prepared_query_filters_the_instances_of_each_datacenter() {
 #[test]
 fn direct_call_ignores_the_resolver_of_its_target() {
     let query = RouteQuery { destination: "old", resolution: Resolution::Direct, ..QUERY };
-    let split = first_split(&routed_state(), RouteQuery { default_allow: false, ..query });
+    let split = first_split(
+        &routed_state(),
+        RouteQuery { default_policies: DefaultPolicies::DENY, ..query },
+    );
     assert_eq!(health(&split), [("", Some(0))]);
     assert!(split.is_http && !split.decision.unwrap().allowed);
 }

@@ -13,6 +13,7 @@ use crate::{
         gateway_report::{Selection, report_gateways},
     },
     fixtures::{caller, entry, inspect, mesh_with_api, register, store},
+    intention::DefaultPolicies,
 };
 
 const EDGE: RouteQuery<'_> = RouteQuery { source: "edge", ..QUERY };
@@ -107,14 +108,15 @@ fn routes_need_mesh_read_and_the_gateway_needs_service_read() {
     let viewer = caller(r#"{"service_prefix": {"": {"policy": "read"}}}"#);
     let gateway = stage(&state, RouteQuery { viewer: Some(&viewer), ..EDGE });
     assert!(gateway.are_routes_hidden && gateway.routes.is_empty() && gateway.problems.is_empty());
-    let (report, _) = report_gateways(inspect(&state, Some(&viewer)), true, Selection::All);
+    let (report, _) =
+        report_gateways(inspect(&state, Some(&viewer)), DefaultPolicies::ALLOW, Selection::All);
     assert!(report.problems.is_empty() && report.gateways[0].backends.is_empty());
 
     let viewer = caller(r#"{"service": {"api": {"policy": "read"}}, "mesh": "read"}"#);
     let query = RouteQuery { viewer: Some(&viewer), ..EDGE };
     assert_eq!(explain_routes(&state, query).unwrap().gateway, None);
     let (report, is_filtered) =
-        report_gateways(inspect(&state, Some(&viewer)), true, Selection::All);
+        report_gateways(inspect(&state, Some(&viewer)), DefaultPolicies::ALLOW, Selection::All);
     assert!(is_filtered && report.gateways.is_empty());
 }
 
@@ -126,8 +128,11 @@ fn wildcard_listener_reveals_only_readable_services() {
     store(&mut state, entry("ingress-gateway", "edge", json!({"Listeners": listeners})));
     let viewer = caller(r#"{"service": {"api": {"policy": "read"}, "edge": {"policy": "read"}}}"#);
     for (viewer, shows_secret) in [(None, true), (Some(&viewer), false)] {
-        let (report, _) =
-            report_gateways(inspect(&state, viewer), true, Selection::Gateway("edge"));
+        let (report, _) = report_gateways(
+            inspect(&state, viewer),
+            DefaultPolicies::ALLOW,
+            Selection::Gateway("edge"),
+        );
         assert_eq!(json!(report).to_string().contains("secret"), shows_secret);
         assert!(report.gateways[0].backends[0].is_from_wildcard);
     }
@@ -150,8 +155,9 @@ fn tcp_listener_skips_the_router_of_its_backend() {
 #[test]
 fn report_has_instances_denials_and_problems() {
     let mut state = api_gateway();
-    let report =
-        |state: &State, selection| report_gateways(inspect(state, None), true, selection).0;
+    let report = |state: &State, selection| {
+        report_gateways(inspect(state, None), DefaultPolicies::ALLOW, selection).0
+    };
     let all = report(&state, Selection::All);
     let gateway = &all.gateways[0];
     let denied = gateway.backends.iter().map(|it| (&*it.service, &*it.denied_target));

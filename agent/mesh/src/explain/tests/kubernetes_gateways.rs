@@ -24,11 +24,16 @@ use crate::{
         is_call_outside_mesh,
     },
     fixtures::{entry, inspect, mesh_with_api, pod_gateway_instance, store},
+    intention::DefaultPolicies,
 };
 
 const OLD: &str = "old.shop.svc";
-const EDGE: RouteQuery<'_> =
-    RouteQuery { source: "edge", destination: OLD, default_allow: false, ..QUERY };
+const EDGE: RouteQuery<'_> = RouteQuery {
+    source: "edge",
+    destination: OLD,
+    default_policies: DefaultPolicies::DENY,
+    ..QUERY
+};
 
 fn object(name: &str) -> ObjectName {
     ObjectName { namespace: "shop".to_owned(), name: name.to_owned() }
@@ -146,7 +151,7 @@ fn backend_outside_the_mesh_has_endpoints_and_no_decision() {
 fn report_lists_the_gateway_once_without_denials_or_entry_problems() {
     let state = kubernetes_gateway();
     for selection in [Selection::All, Selection::Gateway("edge"), Selection::Backend(OLD)] {
-        let (report, _) = report_gateways(inspect(&state, None), false, selection);
+        let (report, _) = report_gateways(inspect(&state, None), DefaultPolicies::DENY, selection);
         let [gateway] = &report.gateways[..] else { panic!("{report:?}") };
         assert!(report.problems.is_empty() && !gateway.has_entry, "{report:?}");
         assert_eq!(gateway.kubernetes_gateway, Some(object("edge")));

@@ -242,7 +242,7 @@ fn resolver_applies_to_the_default_port_and_to_a_service_without_pods() {
             resolution: Resolution::Chain,
             datacenter: "dc1",
             remote: None,
-            default_allow: true,
+            default_policies: crate::intention::DefaultPolicies::ALLOW,
             viewer: None,
         };
         let other_ports = explain_routes(&state, query).unwrap().gateway.unwrap().other_ports;
