@@ -21,7 +21,7 @@ use super::{
     application::Application,
     entries::entries,
     gateways, listeners,
-    model::{Fault, Model},
+    model::{DefaultPolicy, Fault, Model},
     registration::Registration,
     topology::{Caller, Dc, Instance, Node, Part},
 };
@@ -148,6 +148,21 @@ impl Deployment {
     pub(super) fn set_maintenance(&self, instance: Instance, is_on: bool) {
         let path = format!("/v1/agent/service/maintenance/{instance}?enable={is_on}");
         put(self.machine(instance.node()), &path, &Value::Null);
+    }
+
+    /// Starts with the agents that deny, so that no step allows more than the old or new policy.
+    pub(super) fn set_default_policy(&self, policy: DefaultPolicy) {
+        let allows = |node: &Node| match policy {
+            DefaultPolicy::DenyOnClients => matches!(node, Node::Server(..)),
+            _ => policy == DefaultPolicy::Allow,
+        };
+        let (allowing, denying): (Vec<_>, Vec<_>) = Node::all().partition(allows);
+        for (nodes, action) in [(denying, "deny"), (allowing, "allow")] {
+            for machine in nodes.into_iter().map(|it| self.machine(it)) {
+                machine.write_config("policy.json", &json!({"default_intention_policy": action}));
+                put(machine, "/v1/agent/reload", &Value::Null);
+            }
+        }
     }
 
     pub(super) fn rotate_root(&self, model: &Model) {

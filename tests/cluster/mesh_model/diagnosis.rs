@@ -16,7 +16,7 @@ use super::{
     callers::{Observation, Outcome},
     deployment::Deployment,
     exclusions,
-    model::{Fault, Model},
+    model::{DefaultPolicy, Fault, Model},
     registration::Registration,
     topology::{Caller, Dc, Flow, Part, Service, Style},
 };
@@ -208,6 +208,7 @@ fn judge_doctor(
     let is_justified = |it: &&Finding| {
         model.faults.iter().any(|(part, fault)| may_cause(*part, *fault, &it.subject))
             || CALL_SUBJECTS.contains(&&*it.subject) && it.verdict <= for_calls
+            || it.subject == "intentions" && model.default_policy == DefaultPolicy::DenyOnClients
             || broken_gateway(model, dc).is_some_and(|gateway| it.text.contains(gateway.name()))
     };
     findings.iter().find(|it| !is_justified(it)).map(|it| format!("reports {:?}", it.text))
@@ -235,6 +236,9 @@ fn required_findings(model: &Model, dc: Dc) -> Vec<(Verdict, String)> {
     let gateway =
         broken_gateway(model, dc).map(|it| (Verdict::Broken, format!("{}-proxy", it.name())));
     let mut required = Vec::from_iter(gateway);
+    if model.default_policy == DefaultPolicy::DenyOnClients {
+        required.push((Verdict::Warning, "client agents deny them".to_owned()));
+    }
     for (part, fault) in
         model.faults.iter().filter(|(it, _)| it.node().is_none_or(|it| it.dc() == dc))
     {

@@ -9,8 +9,6 @@ use super::{
     topology::{Caller, Flow, Instance, Node, Part, Service},
 };
 
-pub(super) const ENVOY_DRAIN_SECONDS: u64 = 2;
-
 struct Exclusion {
     reason: &'static str,
     scope: Scope,
@@ -27,8 +25,6 @@ enum Scope {
     Delay(Duration, fn(Flow, &Expected) -> bool),
     /// `explain` may miss that the flow fails.
     Diagnosis(fn(&Model, Flow, &Expected) -> bool),
-    /// A change of its intentions ends the connections of all callers to the instance, within this time.
-    Drain(Duration, fn(Instance) -> bool),
 }
 
 const EXCLUSIONS: &[Exclusion] = &[
@@ -71,10 +67,6 @@ const EXCLUSIONS: &[Exclusion] = &[
         }),
     },
     Exclusion {
-        reason: "Envoy cannot close the connections of only one caller",
-        scope: Scope::Drain(Duration::from_secs(ENVOY_DRAIN_SECONDS + 3), Instance::has_envoy),
-    },
-    Exclusion {
         reason: "Envoy does not report its calls, so only a sidecar in the same datacenter sees them hang",
         scope: Scope::Diagnosis(|model, flow, expected| {
             let is_silent = expected.parts.iter().any(|part| model.is_silent(*part));
@@ -103,11 +95,6 @@ pub(super) fn has_change(flow: Flow, before: &Expected, after: &Expected) -> boo
 
 pub(super) fn has_delay(flow: Flow, expected: &Expected, delay: Duration) -> bool {
     find(|scope| matches!(scope, Scope::Delay(max, it) if delay <= *max && it(flow, expected)))
-        .is_some()
-}
-
-pub(super) fn has_drain(instance: Instance, delay: Duration) -> bool {
-    find(|scope| matches!(scope, Scope::Drain(max, applies) if delay <= *max && applies(instance)))
         .is_some()
 }
 

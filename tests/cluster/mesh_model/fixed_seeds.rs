@@ -2,7 +2,7 @@
 //! still include the main combinations.
 
 use super::{
-    model::{Access, Fault, Mode, Model, Resolver, Source},
+    model::{Access, DefaultPolicy, Fault, Mode, Model, Resolver, Source},
     operations::Operation::{self, *},
     sequence::generate,
     topology::{Caller, Dc, Flow, Instance, Node, Part, Service},
@@ -29,8 +29,13 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
     Repair(HTTP_APPLICATION),
 ];
 
-/// The deny must hold throughout.
-pub(super) const ROUTINE_WORK: [Operation; 12] = [
+/// The deny for `feed` must hold until the end.
+pub(super) const ROUTINE_WORK: [Operation; 17] = [
+    SetIntention(Source::Any, Service::Api, None),
+    SetDefaultPolicy(DefaultPolicy::DenyOnClients),
+    SetDefaultPolicy(DefaultPolicy::Allow),
+    SetDefaultPolicy(DefaultPolicy::DenyOnClients),
+    SetIntention(Source::Any, Service::Api, Some(Access::Allow)),
     SetIntention(Source::ProdNamespace, Service::Db, Some(Access::Deny)),
     SetIntention(Source::ProdNamespace, Service::Db, None),
     SetIntention(Source::Caller(Caller::Web), Service::Feed, Some(Access::Deny)),

@@ -9,7 +9,9 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::topology::{Caller, Dc, Flow, Instance, Part, Service, Version, values};
+use super::topology::{Caller, Dc, Flow, Instance, Part, Protocol, Service, Version, values};
+
+pub(super) const ENVOY_DRAIN_SECONDS: u64 = 2;
 
 values! {
     pub(super) enum Source { Caller(Caller), ProdNamespace, Any }
@@ -19,6 +21,8 @@ values! {
     pub(super) enum Resolver { Redirect(Dc), FailoverToOtherDc, FailoverToSubset(Version) }
 
     pub(super) enum Mode { None, Local, Remote }
+
+    pub(super) enum DefaultPolicy { Deny, Allow, DenyOnClients }
 
     pub(super) enum Fault {
         Killed,
@@ -53,6 +57,7 @@ pub(super) struct Model {
     pub(super) config: Config,
     /// The secondary's copy of `config`.
     replica: Config,
+    pub(super) default_policy: DefaultPolicy,
     pub(super) instances: BTreeSet<Instance>,
     pub(super) in_maintenance: BTreeSet<Instance>,
     pub(super) faults: BTreeMap<Part, Fault>,
@@ -100,6 +105,7 @@ impl Model {
         Self {
             replica: config.clone(),
             config,
+            default_policy: DefaultPolicy::Deny,
             instances: Instance::all().filter(|it| !it.is_spare()).collect(),
             in_maintenance: BTreeSet::new(),
             faults: BTreeMap::new(),
@@ -145,14 +151,36 @@ impl Model {
 
     /// Returns whether the intentions in the destination's datacenter allow the call.
     pub(super) fn allows(&self, flow: Flow, destination: Dc) -> bool {
-        let namespace = flow.caller.name().ends_with(".prod").then_some(Source::ProdNamespace);
-        let by_precedence = [Some(Source::Caller(flow.caller)), namespace, Some(Source::Any)];
-        let intentions = &self.config_in(destination).intentions;
-        match by_precedence.into_iter().find_map(|it| intentions.get(&(flow.service, it?))) {
-            Some(Access::Allow) => true,
-            Some(Access::DenyAdmin) => !flow.is_admin,
-            Some(Access::Deny) | None => false,
+        match self.access(Source::Caller(flow.caller), flow.service, destination) {
+            Access::Allow => true,
+            Access::DenyAdmin => !flow.is_admin,
+            Access::Deny => false,
         }
+    }
+
+    /// A wildcard stands for the callers that have no narrower source.
+    fn access(&self, source: Source, service: Service, dc: Dc) -> Access {
+        let is_prod = matches!(source, Source::Caller(it) if it.name().ends_with(".prod"));
+        let by_precedence =
+            [Some(source), is_prod.then_some(Source::ProdNamespace), Some(Source::Any)];
+        let intentions = &self.config_in(dc).intentions;
+        match by_precedence.into_iter().find_map(|it| intentions.get(&(service, it?))) {
+            Some(access) => *access,
+            None if self.default_policy == DefaultPolicy::Allow => Access::Allow,
+            None => Access::Deny,
+        }
+    }
+
+    /// Returns whether the change from `before` makes Envoy drain all connections to `instance`.
+    pub(super) fn drains(&self, before: &Self, instance: Instance, is_disconnected: bool) -> bool {
+        let sources = Caller::ALL.map(Source::Caller).into_iter();
+        let counts_gains = is_disconnected || instance.0.protocol() == Protocol::Tcp;
+        instance.has_envoy()
+            && sources.chain([Source::ProdNamespace, Source::Any]).any(|source| {
+                let [had, has] = [before, self]
+                    .map(|it| it.access(source, instance.0, instance.dc()) != Access::Deny);
+                had != has && (had || counts_gains)
+            })
     }
 
     pub(super) fn is_exposed(&self, flow: Flow) -> bool {

@@ -12,7 +12,7 @@ use self::Operation::*;
 use super::{
     deployment::Deployment,
     gateways, listeners,
-    model::{Access, Fault, Mode, Model, Resolver, Source},
+    model::{Access, DefaultPolicy, Fault, Mode, Model, Resolver, Source},
     operator,
     registration::Registration,
     topology::{Caller, Dc, Instance, Node, Part, Protocol, Service, Version},
@@ -30,6 +30,8 @@ pub(super) enum Operation {
     Remove(Instance),
     SetMaintenance(Instance, bool),
     SetIntention(Source, Service, Option<Access>),
+    /// Reloads all agents.
+    SetDefaultPolicy(DefaultPolicy),
     SetResolver(Service, Option<Resolver>),
     SetDefaultSubset(Service, Option<Version>),
     SetSplitter(Service, Option<u8>),
@@ -96,7 +98,8 @@ const GENERATORS: &[(u32, Generator)] = &[
     (2, |rng, model| Some(Break(Part::Application(instance(rng, model)?), Fault::Hung))),
     (2, |rng, model| Some(Break(Part::Sidecar(instance(rng, model)?), Fault::TokenDeleted))),
     (2, |rng, _| Some(TakePort(service(rng)))),
-    (6, |_, _| Some(FreePort)),
+    (5, |_, _| Some(FreePort)),
+    (1, |rng, _| Some(SetDefaultPolicy(one_of(rng, DEFAULT_POLICIES)))),
     (1, |_, _| Some(SetCertificateExpired(true))),
     (6, |_, _| Some(SetCertificateExpired(false))),
     (14, |rng, model| model.faults.keys().choose(rng).copied().map(Repair)),
@@ -112,6 +115,8 @@ const GENERATORS: &[(u32, Generator)] = &[
 
 const MODES: [Mode; 3] = [Mode::None, Mode::Local, Mode::Remote];
 const ACCESSES: [Access; 3] = [Access::Allow, Access::Deny, Access::DenyAdmin];
+const DEFAULT_POLICIES: [DefaultPolicy; 3] =
+    [DefaultPolicy::Deny, DefaultPolicy::Allow, DefaultPolicy::DenyOnClients];
 const SUBSETS: [Option<Version>; 3] = [None, Some(Version::V1), Some(Version::V2)];
 const RESOLVERS: [Option<Resolver>; 4] = [
     None,
@@ -164,6 +169,7 @@ impl Operation {
             SetIntention(from, to, access) if is_http(to) || access != Some(Access::DenyAdmin) => {
                 set(&mut model.config.intentions, (to, from), access);
             }
+            SetDefaultPolicy(policy) if model.faults.is_empty() => model.default_policy = policy,
             SetResolver(it, resolver) => set(&mut model.config.resolvers, it, resolver),
             SetDefaultSubset(it, subset) => set(&mut model.config.default_subsets, it, subset),
             SetSplitter(it, percent) if is_http(it) && percent <= Some(100) => {
@@ -226,6 +232,7 @@ impl Operation {
                 instance.processes().into_iter().rev().for_each(|it| mesh.remove(it))
             }
             SetMaintenance(instance, is_on) => mesh.set_maintenance(instance, is_on),
+            SetDefaultPolicy(policy) => mesh.set_default_policy(policy),
             TakePort(service) => {
                 mesh.port_holder = Some(listeners::take_port(mesh, after, service))
             }
@@ -263,6 +270,8 @@ impl Operation {
             RestartWithoutServers(part) => {
                 vec![(part, Fault::Killed), reconnect(part.node().unwrap().dc())]
             }
+            // A client agent ends its proxies' streams, so that they get its new policy.
+            SetDefaultPolicy(_) => Dc::ALL.map(reconnect).into(),
             UpgradeAgent(node) => vec![reconnect(node.dc())],
             // The catalog is empty until the agents have synced.
             RestoreSecondary => Node::all()

@@ -111,7 +111,7 @@ impl Registration {
                  -- --concurrency 1 --drain-strategy immediate --drain-time-s {}",
                 tools::envoy().display(),
                 self.admin_address(),
-                super::exclusions::ENVOY_DRAIN_SECONDS
+                super::model::ENVOY_DRAIN_SECONDS
             ),
             None => format!("consul connect proxy {flags}"),
         }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::{
     callers::{Observation, Outcome},
     exclusions,
-    model::{Expected, Fault, Model},
+    model::{ENVOY_DRAIN_SECONDS, Expected, Fault, Model},
     topology::{Dc, Flow, Instance, Node, Part, Protocol, Service},
 };
 
@@ -18,6 +18,7 @@ use super::{
 const SILENT_FAULT_EFFECT: Duration = Duration::from_secs(45);
 /// The same for a killed agent, whose proxies reconnect with backoff.
 const KILLED_AGENT_EFFECT: Duration = Duration::from_secs(10);
+const DRAIN_EFFECT: Duration = Duration::from_secs(ENVOY_DRAIN_SECONDS + 3);
 
 pub(super) struct Timeline {
     states: Vec<Period<Model>>,
@@ -123,12 +124,13 @@ impl Timeline {
         };
         Instance::all().filter(is_affected).any(|instance| {
             self.states.windows(2).any(|pair| {
-                let [before, after] = [0, 1].map(|it| {
-                    let intentions = pair[it].value.config_in(instance.dc()).intentions.iter();
-                    Vec::from_iter(intentions.filter(|((service, _), _)| *service == instance.0))
-                });
-                let delay = pair[0].until.map_or(Duration::ZERO, |until| started - until);
-                before != after && pair[1].from <= ended && exclusions::has_drain(instance, delay)
+                let (before, after) = (&pair[0], &pair[1]);
+                let settled = before.until.unwrap_or(ended);
+                let may_be_disconnected = !after.value.faults.is_empty()
+                    || !self.disturbed_parts(after.from, settled).is_empty();
+                after.from <= ended
+                    && started <= settled + DRAIN_EFFECT
+                    && after.value.drains(&before.value, instance, may_be_disconnected)
             })
         })
     }
@@ -256,6 +258,18 @@ mod tests {
         assert_eq!(excuses(&pause(Part::Sidecar(API)), &failed), [true, false]);
         assert_eq!(excuses(&pause(Part::MeshGateway(Dc::Dc1, 1)), &failed), [false; 2]);
         assert_eq!(excuses(&pause(Part::Agent(Node::Server(Dc::Dc1, 1))), &failed), [false; 2]);
+    }
+
+    #[test]
+    fn only_a_lost_caller_excuses_the_end_of_other_streams_through_envoy() {
+        let set =
+            |access| Operation::SetIntention(Source::ProdNamespace, Service::Api, Some(access));
+        let broke = |instance| Outcome::StreamBroke(instance, String::new());
+        let envoy = broke(Instance(Service::Api, Dc::Dc1, 2));
+        assert_eq!(excuses(&[set(Access::Deny)], &envoy), [true, false]);
+        assert_eq!(excuses(&[set(Access::Deny)], &broke(API)), [false; 2]);
+        assert_eq!(excuses(&[set(Access::DenyAdmin)], &envoy), [false; 2]);
+        assert_eq!(excuses(&[set(Access::Deny), set(Access::Allow)], &envoy), [false; 2]);
     }
 
     #[test]
