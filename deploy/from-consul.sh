@@ -18,7 +18,7 @@ umask 077
 cd "$2"
 # In this order: what refers to something comes after it.
 kinds="mesh proxy-defaults service-defaults jwt-provider service-resolver service-splitter service-router inline-certificate
-  ingress-gateway terminating-gateway api-gateway http-route tcp-route exported-services service-intentions"
+  file-system-certificate ingress-gateway terminating-gateway api-gateway http-route tcp-route exported-services service-intentions"
 
 request() { # PATH [curl's options]
   curl -sS -H @<(printf 'X-Consul-Token: %s' "${CONSUL_HTTP_TOKEN-}") "$address/v1/$1" "${@:2}"
@@ -62,6 +62,12 @@ if [ "$1" = save ]; then
   fi
 else
   consul snapshot inspect -config-entries entries.json || [ $# = 3 ] || exit 1
+  answer=$(request internal/consul-origin -X PUT -w '\n%{http_code}')
+  if [ "${answer##*$'\n'}" != 200 ]; then
+    echo "cannot keep the default deny of client agents: status ${answer##*$'\n'}: ${answer%$'\n'*}" >&2
+    echo "use a management token; with older agents, upgrade them or add -accept-weaker-security" >&2
+    [ $# = 3 ] || exit 1
+  fi
   failed=0
   consul kv import @keys.json > /dev/null || failed=1
   if [ -e policies.json ]; then
@@ -70,7 +76,7 @@ else
     send PUT acl/auth-method . methods.json
     send PUT acl/binding-rule '.[] | del(.ID)' rules.json
     send PUT acl/token/00000000-0000-0000-0000-000000000002 'select(.SecretID == "anonymous")' tokens.json
-    send PUT acl/token 'select(.SecretID != "anonymous" and (.AuthMethod // "") == "")' tokens.json
+    send PUT acl/token 'select(.SecretID != "anonymous" and .SecretID != env.CONSUL_HTTP_TOKEN and (.AuthMethod // "") == "")' tokens.json
   fi
   send PUT config '.[]' entries.json
   send POST query '.[] | del(.ID)' queries.json

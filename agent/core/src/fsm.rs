@@ -40,7 +40,9 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
-    feature_level::{ACL_AND_CLUSTER_ID_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL},
+    feature_level::{
+        ACL_AND_CLUSTER_ID_LEVEL, CONSUL_ORIGIN_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL,
+    },
     msgpack::{self, DecodeError},
     state::{
         State,
@@ -247,6 +249,7 @@ impl Command {
             Self::PreparedQuery(_) => PREPARED_QUERY_LEVEL,
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
             Self::ObservedCalls(command) => command.feature_level(),
+            Self::Restore(RestoreCommand::RecordConsulOrigin) => CONSUL_ORIGIN_LEVEL,
             Self::Replication(command) => command.feature_level(),
             Self::GatewayRecords(changes) => gateway_record::feature_level(changes),
             Self::ConfigEntry(command) => command.feature_level(),

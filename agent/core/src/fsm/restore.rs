@@ -74,6 +74,8 @@ pub enum RestoreCommand {
     },
     /// Cancel the restore and discard the snapshot chunks received so far.
     Abandon { id: String },
+    /// Record an import from Consul that uses no snapshot.
+    RecordConsulOrigin,
 }
 
 impl std::fmt::Debug for RestoreCommand {
@@ -84,6 +86,7 @@ impl std::fmt::Debug for RestoreCommand {
             Self::Part { id, number, .. } => f.debug_tuple("Part").field(id).field(number).finish(),
             Self::Commit { id, .. } => f.debug_tuple("Commit").field(id).finish(),
             Self::Abandon { id } => f.debug_tuple("Abandon").field(id).finish(),
+            Self::RecordConsulOrigin => f.write_str("RecordConsulOrigin"),
         }
     }
 }
@@ -139,6 +142,13 @@ pub(super) fn apply(
         }
         RestoreCommand::Abandon { id } => {
             state.staging.take_if(|staging| staging.id == id);
+            Ok(())
+        }
+        RestoreCommand::RecordConsulOrigin => {
+            // Proxy configurations depend on the origin, but no topic identifies it.
+            if !std::mem::replace(&mut state.cluster.is_from_consul, true) {
+                touched.mark_everything_changed();
+            }
             Ok(())
         }
     };

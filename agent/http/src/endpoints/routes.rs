@@ -133,6 +133,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/acl/authorize" { POST acl::permissions::check_permissions }
     "/v1/internal/claims" { GET claim::list, PUT claim::update }
     "/v1/internal/claims/" { PUT claim::set, DELETE claim::release }
+    "/v1/internal/consul-origin" { PUT snapshot::record_consul_origin }
     "/v1/internal/empty-targets" { GET empty_targets::list }
     "/v1/internal/explain" { GET connect::explain::explain_traffic }
     "/v1/internal/gateway-records" {

@@ -11,7 +11,10 @@ use std::{io, time::Duration};
 use http::StatusCode;
 use lictor_api::go::parse_bool;
 use lictor_cluster::message::Parts;
-use lictor_core::acl::Access;
+use lictor_core::{
+    acl::Access,
+    fsm::{Command, RestoreCommand},
+};
 use lictor_server::{
     archive::UploadedArchive,
     consul_import::{ACCEPT_WEAKER_SECURITY, RestoreResponse},
@@ -66,4 +69,10 @@ pub(super) async fn restore(cx: Context, request: Request) -> Result<Response, H
         return Ok(Response::empty(StatusCode::OK));
     }
     Response::json(&response)
+}
+
+/// `PUT /v1/internal/consul-origin`: applies each client's default deny from now on, as Consul does.
+pub(super) async fn record_consul_origin(cx: Context, _: Request) -> Result<Response, HttpError> {
+    cx.authorize(&Access::Snapshot)?;
+    Response::json(&cx.propose(Command::Restore(RestoreCommand::RecordConsulOrigin)).await?)
 }

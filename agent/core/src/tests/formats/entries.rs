@@ -112,6 +112,7 @@ variants! { restore, RESTORE, RestoreCommand:
     RestoreCommand::Part { .. } => "Restore.Part",
     RestoreCommand::Commit { .. } => "Restore.Commit",
     RestoreCommand::Abandon { .. } => "Restore.Abandon",
+    RestoreCommand::RecordConsulOrigin => "Restore.RecordConsulOrigin",
 }
 variants! { coordinate, COORDINATE, CoordinateCommand:
     CoordinateCommand::Update(_) => "Coordinate.Update",

@@ -123,6 +123,7 @@ pub(super) fn all_commands() -> Vec<Command> {
             "Digest": "1", "Record": {"Gateway": {"Clients": clients}},
         }]}),
     )));
+    script.commands.push(Command::Restore(RestoreCommand::RecordConsulOrigin));
     script.commands
 }
 
