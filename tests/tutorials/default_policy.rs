@@ -1,8 +1,8 @@
 //! A client agent's default deny protects its services, as it does in Consul.
 
-use std::{fs, path::PathBuf};
+use std::{env, fs, os::unix::fs::symlink, path::PathBuf};
 
-use harness::{Agent, eventually, tools};
+use harness::{Agent, binary::binary, eventually, tools};
 use serde_json::{Value, json};
 
 use crate::{
@@ -46,7 +46,9 @@ fn check_reloads(envoy: Option<PathBuf>) {
         });
         let query = "source=web&destination=api";
         let explanation = server.get_json(&format!("/v1/internal/explain?{query}"));
-        assert_eq!(explanation["Routes"][0]["Splits"][0]["Decision"]["Allowed"], !denies);
+        let decision = &explanation["Routes"][0]["Splits"][0]["Decision"];
+        assert_eq!(decision["Allowed"], !denies);
+        assert_eq!(decision["Detail"].to_string().contains("the client agent"), denies);
         assert_eq!(
             server.get_json(&format!("/v1/connect/intentions/check?{query}"))["Allowed"],
             !denies
@@ -83,4 +85,37 @@ fn servers_override_an_implied_deny_except_after_a_takeover() {
     fs::copy(data.join("node-id"), data.join("lictor-state/node-id")).unwrap();
     client.restart();
     assert!(!authorizes(&client));
+}
+
+#[test]
+#[ignore = "needs curl and jq"]
+fn import_without_a_snapshot_applies_the_implied_deny_of_a_client() {
+    let token = "11111111-1111-4111-8111-111111111111";
+    let tokens = json!({ "initial_management": token });
+    let acl = json!({ "enabled": true, "tokens": tokens });
+    let server = Agent::server(json!({ "default_intention_policy": "allow", "acl": acl }));
+    let mut client = Agent::client(&server);
+    let acl = json!({ "enabled": true, "default_policy": "deny", "tokens": { "default": token } });
+    client.write_config("acl.json", &json!({ "acl": acl }));
+    client.stop();
+    client.restart();
+    let mesh = Mesh::with_agent(client);
+    mesh.write_entry("service-defaults", "api", json!({ "Protocol": "http" }));
+    let pair = Pair::start_in(mesh);
+    symlink(binary("lictor"), server.dir().join("consul")).unwrap();
+    let path = format!("PATH={}:{}", server.dir().display(), env::var("PATH").unwrap());
+    let address = format!("CONSUL_HTTP_ADDR={}", pair.mesh.agent.url(""));
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/from-consul.sh");
+    for file in ["keys.json", "entries.json", "queries.json"] {
+        fs::write(server.dir().join(file), "[]").unwrap();
+    }
+    let load = |token| {
+        tools::run("env", &[&path, &address, token, script, "load", server.dir().to_str().unwrap()])
+    };
+    let refused = load("CONSUL_HTTP_TOKEN=anonymous");
+    assert!(!refused.status.success() && text(&refused).contains("use a management token"));
+    assert_eq!(pair.client.outcome("GET /", &[]), "api-1");
+    let loaded = load("CONSUL_HTTP_TOKEN=");
+    assert!(loaded.status.success(), "{}", text(&loaded));
+    pair.client.wait_for_outcome("GET /", "403 denied");
 }

@@ -391,8 +391,21 @@ impl<'a> RouteExplainer<'a> {
         let intentions = Access::Intention { destination: service, write: false };
         query.viewer.is_none_or(|viewer| viewer.may(&intentions)).then(|| {
             let default_allow = query.default_policies.all_allow(self.state, service);
-            explain_decision(self.state, query.source, service, default_allow, traffic)
+            let mut decision =
+                explain_decision(self.state, query.source, service, default_allow, traffic);
+            if !default_allow && decision.intention.is_none() && decision.detail.is_empty() {
+                decision.detail = self.describe_denying_client(service).unwrap_or_default();
+            }
+            decision
         })
+    }
+
+    fn describe_denying_client(&self, service: &str) -> Option<String> {
+        let is_readable =
+            |node: &_| self.query.viewer.is_none_or(|it| it.may(&Access::read_node(node)));
+        let mut nodes = self.query.default_policies.denying_nodes_of(self.state, service);
+        let node = nodes.find(|it| is_readable(it)).filter(|_| self.may_read_service(service))?;
+        Some(format!("the servers allow by default, but the client agent {node} denies"))
     }
 
     fn explain_target(&self, resolved: ResolvedTarget) -> ExplainedTarget {

@@ -1,6 +1,7 @@
 //! The step of `lictor explain` that reports intentions, L7 permissions and external authorization.
 
 use lictor_api::{
+    failure::Class,
     namespace::Pattern,
     types::explain::{
         BAD_REQUEST_REASON, DecidingIntention, ExplainedSplit, ExplainedTarget, IntentionDecision,
@@ -40,11 +41,9 @@ pub(super) fn authorization_findings(facts: &ExplainFacts) -> Vec<Finding> {
             }
         };
         let external = split.has_external_authorization.then(|| {
-            let text = format!(
-                "the sidecars of {service} also ask an external service, which may refuse \
-                 (x-lictor-reason: external_denied)"
-            );
-            Finding::ok("ext-authz", text)
+            let text =
+                format!("the sidecars of {service} also ask an external service, which may refuse");
+            Finding::ok("ext-authz", with_reason(facts, text, Class::ExternalDenied.as_str()))
         });
         for finding in intention.into_iter().chain(external).chain(standby_findings(facts, split)) {
             if !findings.contains(&finding) {
@@ -151,14 +150,21 @@ fn decision_finding(
     if !detail.is_empty() {
         text = format!("{text}: {detail}");
     }
-    // Envoy does not send this header.
-    if !reason.is_empty() && facts.destination.envoys.is_empty() {
-        text = format!("{text} (x-lictor-reason: {reason})");
-    }
+    let needs_token = reason.is_empty() && !decision.jwt_providers.is_empty();
+    let reason = if needs_token { Class::JwtRefused.as_str() } else { reason };
+    let text = with_reason(facts, text, reason);
     if *allowed {
         return Finding::ok("intention", text);
     }
     Finding::new(on_denial, "intention", text, denial_advice(facts, service, decision))
+}
+
+fn with_reason(facts: &ExplainFacts, text: String, reason: &str) -> String {
+    // Envoy does not send this header.
+    if reason.is_empty() || !facts.destination.envoys.is_empty() {
+        return text;
+    }
+    format!("{text} (x-lictor-reason: {reason})")
 }
 
 /// The user may have denied the traffic on purpose, so the advice starts with "to allow it".

@@ -140,10 +140,7 @@ fn apply_jwt_requirements(
         let names = Vec::from_iter(requirement.providers.iter().map(|it| it.name.clone()));
         let listed = names.join(" or ");
         if names.iter().any(|name| entries.find::<JwtProvider>(name).is_some()) {
-            clauses.push(format!(
-                "a request without a valid JWT from {listed} is refused (x-lictor-reason: \
-                 jwt_refused)"
-            ));
+            clauses.push(format!("a request without a valid JWT from {listed} is refused"));
         } else {
             clauses.push(format!("a JWT from {listed} is required, but no such provider exists"));
             (decision.allowed, decision.depends_on_request) = (false, false);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use lictor_api::NodeName;
 use lictor_core::state::State;
 
 #[derive(Debug, Clone)]
@@ -18,6 +19,16 @@ impl DefaultPolicies {
     /// Returns whether all instances of `service` admit a call without an intention.
     pub fn all_allow(&self, state: &State, service: &str) -> bool {
         !self.of_instances(state, service).contains(&false)
+    }
+
+    /// Returns the nodes of `service` that deny such a call, although the servers allow it.
+    pub(crate) fn denying_nodes_of<'a>(
+        &'a self,
+        state: &'a State,
+        service: &'a str,
+    ) -> impl Iterator<Item = &'a NodeName> {
+        let nodes = state.catalog.connect_instances_and_gateways(service).map(|it| &it.node.name);
+        nodes.filter(|name| self.denying_nodes.contains(&name.to_lowercase()))
     }
 
     /// Returns the different decisions of the instances for such a call, `true` first.
