@@ -1,6 +1,9 @@
 //! The TLS connection of a gateway's client. It uses the record layer of rustls, because these
 //! clients also need TLS 1.2 and session tickets.
 
+mod server_name;
+mod transcript;
+
 use std::{
     io::{self, IoSlice},
     pin::Pin,
@@ -8,13 +11,18 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use rustls::ServerConfig;
+use rustls::{
+    ServerConfig,
+    crypto::CryptoProvider,
+    server::{Acceptor, NoServerSessionStorage, ProducesTickets},
+};
 use tokio::{
     io::{AsyncBufRead as _, AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
-use tokio_rustls::{TlsAcceptor, server};
+use tokio_rustls::{LazyConfigAcceptor, server};
 
+pub use self::server_name::ServerNameMask;
 use crate::tls::MAX_RECORD_BYTES;
 
 /// Maximum number of bytes that a client may send without completing any application data. This
@@ -22,6 +30,32 @@ use crate::tls::MAX_RECORD_BYTES;
 const MAX_BYTES_WITHOUT_DATA: usize = MAX_RECORD_BYTES + (8 << 10);
 /// Maximum number of encrypted bytes that wait for a slow client.
 const MAX_UNSENT_BYTES: usize = 2 * MAX_RECORD_BYTES;
+
+pub struct PublicTlsConfig {
+    regular: Arc<ServerConfig>,
+    /// It has no tickets, because the mask cannot follow a resumed handshake.
+    for_masked_names: Arc<ServerConfig>,
+}
+
+impl PublicTlsConfig {
+    /// `build` applies all settings except those for session resumption.
+    pub fn new<E>(
+        provider: CryptoProvider,
+        tickets: Option<Arc<dyn ProducesTickets>>,
+        build: impl Fn(CryptoProvider) -> Result<ServerConfig, E>,
+    ) -> Result<Self, E> {
+        let build = |provider, tickets: Option<_>| {
+            let mut config = build(provider)?;
+            // Tickets keep no state per client.
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = usize::from(tickets.is_some());
+            config.ticketer = tickets.unwrap_or(config.ticketer);
+            Ok(Arc::new(config))
+        };
+        let for_masked_names = build(transcript::restoring_provider(provider.clone()), None)?;
+        Ok(Self { regular: build(provider, tickets)?, for_masked_names })
+    }
+}
 
 /// The server's end of a TLS 1.2 or TLS 1.3 connection.
 ///
@@ -31,6 +65,8 @@ pub struct PublicTlsStream(server::TlsStream<LimitedSocket>);
 struct LimitedSocket {
     tcp: TcpStream,
     bytes_without_data: usize,
+    /// `None` after the handshake.
+    mask: Option<Box<ServerNameMask>>,
 }
 
 impl PublicTlsStream {
@@ -38,12 +74,23 @@ impl PublicTlsStream {
     ///
     /// # Errors
     /// The connection failed, or either side rejected the handshake.
-    pub async fn accept(tcp: TcpStream, config: Arc<ServerConfig>) -> io::Result<Box<Self>> {
-        let socket = LimitedSocket { tcp, bytes_without_data: 0 };
-        let handshake = TlsAcceptor::from(config)
-            .accept_with(socket, |tls| tls.set_buffer_limit(Some(MAX_UNSENT_BYTES)));
+    pub async fn accept(tcp: TcpStream, config: &PublicTlsConfig) -> io::Result<Box<Self>> {
+        let socket = LimitedSocket { tcp, bytes_without_data: 0, mask: Some(Box::default()) };
+        let handshake = {
+            let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
+            let (config, name) = match hello.io.mask.as_ref().and_then(|it| it.original_name()) {
+                Some(name) => (config.for_masked_names.clone(), name.to_vec()),
+                None => (config.regular.clone(), Vec::new()),
+            };
+            Box::pin(transcript::ORIGINAL_NAME.scope(name, async {
+                hello
+                    .into_stream_with(config, |it| it.set_buffer_limit(Some(MAX_UNSENT_BYTES)))
+                    .await
+            }))
+        };
         let mut stream = Box::new(Self(handshake.await?));
-        stream.0.get_mut().0.bytes_without_data = 0;
+        let socket = stream.0.get_mut().0;
+        (socket.bytes_without_data, socket.mask) = (0, None);
         Ok(stream)
     }
 
@@ -102,6 +149,9 @@ impl AsyncRead for LimitedSocket {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.tcp).poll_read(cx, buffer))?;
         self.bytes_without_data += buffer.filled().len() - before;
+        if let Some(mask) = &mut self.mask {
+            mask.apply(&mut buffer.filled_mut()[before..]);
+        }
         Poll::Ready(Ok(()))
     }
 }

@@ -90,7 +90,7 @@ async fn serve_stream(
     };
     // A failed handshake ends with an alert, which a reset could destroy.
     drop(SockRef::from(&stream).set_linger(None));
-    let handshake = PublicTlsStream::accept(stream, Arc::clone(config));
+    let handshake = PublicTlsStream::accept(stream, config);
     let mut stream = Box::pin(limit_handshake(listener, &charge, handshake)).await?;
     drop(stream.tcp().set_zero_linger());
     let client = ClientStream::Public(&mut stream);

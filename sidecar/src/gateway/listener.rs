@@ -8,12 +8,12 @@ use std::{
 
 use http::HeaderValue;
 use lictor_api::mesh::v1;
+use lictor_copy::PublicTlsConfig;
 use lictor_rules::{
     InvalidRule,
     gateway::{ForwardingTrust, HostMap, HostPattern, Redirect, Route},
 };
 use lictor_sidecar_base::capacity::Capacity;
-use rustls::ServerConfig;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -69,7 +69,7 @@ pub(super) struct ListenerSettings {
     pub(super) is_for_health: bool,
     /// The weighted backends of a TCP listener. `None` for an HTTP listener.
     pub(super) tcp_route: Option<Route>,
-    pub(super) tls: Option<Arc<ServerConfig>>,
+    pub(super) tls: Option<PublicTlsConfig>,
     pub(super) proxy_protocol: bool,
     pub(super) trust: ForwardingTrust,
     pub(super) https_redirect: Option<Redirect>,
@@ -89,7 +89,7 @@ pub(super) enum Mode {
 impl ListenerSettings {
     pub(super) fn compile(
         message: &v1::GatewayListener,
-        tls: Option<Arc<ServerConfig>>,
+        tls: Option<PublicTlsConfig>,
     ) -> Result<Self, InvalidRule> {
         let parse = |address: &String| {
             let invalid = || InvalidRule(format!("{address:?} is not a valid listen address"));

@@ -3,6 +3,7 @@
 use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
 use lictor_api::mesh::{GATEWAY_CIPHER_SUITES, v1};
+use lictor_copy::PublicTlsConfig;
 use lictor_rules::{InvalidRule, gateway::HostPattern};
 use rustls::{
     ServerConfig, SupportedCipherSuite,
@@ -10,7 +11,7 @@ use rustls::{
         CryptoProvider,
         aws_lc_rs::{Ticketer, cipher_suite, kx_group},
     },
-    server::{ClientHello, NoServerSessionStorage, ProducesTickets, ResolvesServerCert},
+    server::{ClientHello, ProducesTickets, ResolvesServerCert},
     sign::CertifiedKey,
     version::{TLS12, TLS13},
 };
@@ -48,7 +49,7 @@ impl TlsBuilder {
         settings: &v1::GatewayTls,
         certificates: &Certificates,
         is_http: bool,
-    ) -> Result<Arc<ServerConfig>, InvalidRule> {
+    ) -> Result<PublicTlsConfig, InvalidRule> {
         let mut provider = CryptoProvider::clone(&mesh_provider(self.post_quantum));
         provider.kx_groups.push(kx_group::SECP384R1);
         let is_wanted = |name: &str| {
@@ -58,23 +59,20 @@ impl TlsBuilder {
         provider.cipher_suites.extend(suites.filter(|(name, _)| is_wanted(name)).map(|it| it.1));
         let versions = [(&TLS13, settings.disables_tls13), (&TLS12, settings.disables_tls12)];
         let versions: Vec<_> = versions.into_iter().filter(|it| !it.1).map(|it| it.0).collect();
-        let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
-            .with_protocol_versions(&versions)
-            .map_err(|_| {
-                InvalidRule("no supported TLS version or cipher suite is enabled".to_owned())
-            })?
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::new(Resolver::new(settings, certificates)?));
-        if is_http {
-            config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).to_vec();
-        }
-        // Tickets keep no state per client.
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.send_tls13_tickets = usize::from(self.tickets.is_some());
-        if let Some(tickets) = &self.tickets {
-            config.ticketer = Arc::clone(tickets);
-        }
-        Ok(Arc::new(config))
+        let resolver = Arc::new(Resolver::new(settings, certificates)?);
+        PublicTlsConfig::new(provider, self.tickets.clone(), |provider| {
+            let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
+                .with_protocol_versions(&versions)
+                .map_err(|_| {
+                    InvalidRule("no supported TLS version or cipher suite is enabled".to_owned())
+                })?
+                .with_no_client_auth()
+                .with_cert_resolver(resolver.clone());
+            if is_http {
+                config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).to_vec();
+            }
+            Ok(config)
+        })
     }
 }
 

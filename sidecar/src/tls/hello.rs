@@ -2,6 +2,7 @@
 
 use std::{io, time::Duration};
 
+use lictor_copy::ServerNameMask;
 use rustix::net::{RecvFlags, recv};
 use rustls::server::{Accepted, Acceptor};
 use tokio::{io::Interest, net::TcpStream, time::sleep};
@@ -15,7 +16,7 @@ const IMMEDIATE_PEEKS: usize = 16;
 const PEEK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Returns the server name in lower case, or `None` if the ClientHello has none. Consumes no byte.
-/// The caller must apply a timeout.
+/// The name may have a port. The caller must apply a timeout.
 ///
 /// # Errors
 /// `InvalidData` if the bytes are not a ClientHello of at most [`MAX_HELLO_BYTES`], and
@@ -43,6 +44,7 @@ pub(crate) async fn peek_server_name(stream: &TcpStream) -> io::Result<Option<St
 #[derive(Default)]
 struct HelloParser {
     acceptor: Acceptor,
+    mask: ServerNameMask,
     /// Number of the socket's bytes that `acceptor` has received.
     parsed_bytes: usize,
 }
@@ -55,8 +57,11 @@ impl HelloParser {
         if length == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        match self.parse(&buffer[..length])? {
-            Some(accepted) => Ok(accepted.client_hello().server_name().map(str::to_owned)),
+        match self.parse(&mut buffer[..length])? {
+            Some(accepted) => Ok(match self.mask.original_name() {
+                Some(name) => Some(name.escape_ascii().to_string().to_ascii_lowercase()),
+                None => accepted.client_hello().server_name().map(str::to_owned),
+            }),
             None if length == MAX_HELLO_BYTES => {
                 Err(invalid(format!("the ClientHello exceeds {MAX_HELLO_BYTES} bytes")))
             }
@@ -65,7 +70,8 @@ impl HelloParser {
     }
 
     /// `received` holds all bytes from the start of the connection.
-    fn parse(&mut self, received: &[u8]) -> io::Result<Option<Accepted>> {
+    fn parse(&mut self, received: &mut [u8]) -> io::Result<Option<Accepted>> {
+        self.mask.apply(received.get_mut(self.parsed_bytes..).unwrap_or_default());
         let mut new_bytes = received.get(self.parsed_bytes..).unwrap_or_default();
         self.parsed_bytes = received.len();
         while !new_bytes.is_empty() && self.acceptor.read_tls(&mut new_bytes)? > 0 {

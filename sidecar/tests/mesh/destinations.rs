@@ -105,6 +105,14 @@ fn client_hello(host: &'static str) -> Vec<u8> {
     hello
 }
 
+/// rustls cannot send a port, so `_443` stands for it.
+fn client_hello_with_port(host: &'static str) -> Vec<u8> {
+    let mut hello = client_hello(host);
+    let end = hello.windows(host.len()).position(|it| it == host.as_bytes()).unwrap() + host.len();
+    hello[end - "_443".len()] = b':';
+    hello
+}
+
 async fn echoes(to: SocketAddr, bytes: &[u8]) -> bool {
     let response = exchange_on_connection(async { connect_as(APPLICATION_UID, to) }, bytes).await;
     response.is_ok_and(|response| response == bytes)
@@ -132,6 +140,7 @@ async fn first_bytes_select_a_tcp_destination() {
     let setup = Destinations::start(&machines, start_echo_server().await).await;
     let to = setup.outside.address;
     assert!(echoes(to, &client_hello("db.localhost")).await);
+    assert!(echoes(to, &client_hello_with_port("db.localhost_443")).await);
     assert!(echoes(to, b"GET / HTTP/1.1\r\nhost: DB.localhost\r\n\r\n").await);
     assert!(!echoes(to, &client_hello("api.localhost")).await, "an HTTP destination got TLS");
     assert!(!echoes(to, &client_hello("empty.localhost")).await);
@@ -145,6 +154,8 @@ async fn first_bytes_select_a_tcp_destination() {
     eventually("a silent client is passed through", || async { setup.outside.connections() == 3 })
         .await;
     assert_eq!(send(&mut silent, "late\n").await, "late\n");
+    assert!(echoes(to, &client_hello_with_port("other.localhost_443")).await);
+    assert_eq!(setup.outside.connections(), 4);
 }
 
 #[tokio::test]

@@ -1,8 +1,8 @@
 //! TLS versions, certificate selection and certificate changes.
 
-use std::fs;
+use std::{fs, process::Command, time::Duration};
 
-use harness::eventually;
+use harness::{deadline, eventually};
 use serde_json::json;
 
 use super::fixture::{Edge, outcome_on, tls_listener, wait_for_certificate};
@@ -93,4 +93,30 @@ pub(super) fn broken_file_keeps_the_previous_certificate(edge: &mut Edge) {
 
     wait_for_certificate(client, &write_files());
     assert_eq!(outcome_on(&mut open), "blue");
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn server_name_with_a_port_gets_the_default_certificate() {
+    let mut edge = Edge::start("api");
+    let first = edge.write_certificate("first", &["shop.test"]);
+    edge.write_certificate("second", &["blog.test"]);
+    let client = edge.serve_blue("ports", tls_listener(&["first", "second"]));
+    client.with_tls(&TLS_13).wait_for_outcome("GET /", "blue");
+    // The gateway lacks X448, so it asks for a second ClientHello.
+    for (flags, hellos) in [("-tls1_2", 1), ("-tls1_3", 1), ("-groups X448:P-256", 2)] {
+        for name in ["shop.test:8443", "a_b.test:1", "192.0.2.1:443", "[::1]:443"] {
+            let mut command = Command::new("openssl");
+            command
+                .args(["s_client", "-ign_eof", "-msg", "-servername", name])
+                .args(flags.split(' '));
+            command.args(["-connect", &format!("127.0.0.1:{}", client.port)]);
+            let request = "GET / HTTP/1.1\r\nhost: shop.test\r\nconnection: close\r\n\r\n";
+            let output = deadline::output_within(&mut command, request, Duration::from_secs(30));
+            let printed = crate::text(&output.unwrap());
+            assert!(printed.contains("HTTP/1.1 200"), "{name} {flags}: {printed}");
+            assert!(first.pem.lines().take(3).all(|it| printed.contains(it)), "{printed}");
+            assert_eq!(printed.matches("ClientHello").count(), hellos, "{printed}");
+        }
+    }
 }
