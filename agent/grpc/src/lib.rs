@@ -73,7 +73,8 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
         .max_decoding_message_size(MAX_CONFIGURATION_BYTES);
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()))
         .max_decoding_message_size(MAX_REPORT_BYTES);
-    let xds = framing::HandlerService(xds::XdsService::for_server(agent.clone(), shutdown.clone()));
+    let xds =
+        framing::HandlerService(xds::XdsService::for_server(agent.clone(), shutdown.clone(), None));
     let replication = replication::Replication::new(agent.clone(), server.clone());
     let replication = ReplicationServer::new(replication)
         .max_decoding_message_size(MAX_CONFIGURATION_BYTES)
@@ -98,20 +99,27 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
 
 /// Returns the services for this agent's local clients. Streams end when `shutdown` is cancelled.
 pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
+    let key_reports = xds::KeyReports::default();
+    let routes = Routes::new(framing::HandlerService(key_reports.clone()));
     if agent.server().is_none() {
         let relay = relay::Relay::new(agent, shutdown);
         let traffic = TrafficServer::new(relay.clone()).max_decoding_message_size(MAX_REPORT_BYTES);
-        let xds = framing::HandlerService(xds::XdsService::Relay(relay.clone()));
+        let xds = framing::HandlerService(xds::XdsService::Relay(relay.clone(), key_reports));
         let recovery =
             RecoveryServer::new(relay.clone()).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
         let mesh = RelayServer::new(relay).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
-        return Routes::new(mesh).add_service(traffic).add_service(xds).add_service(recovery);
+        return routes
+            .add_service(mesh)
+            .add_service(traffic)
+            .add_service(xds)
+            .add_service(recovery);
     }
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()));
     let traffic = traffic.max_decoding_message_size(MAX_REPORT_BYTES);
-    let xds = framing::HandlerService(xds::XdsService::for_server(agent.clone(), shutdown.clone()));
+    let xds = xds::XdsService::for_server(agent.clone(), shutdown.clone(), Some(key_reports));
+    let xds = framing::HandlerService(xds);
     let mesh = framing::HandlerService(Arc::new(mesh::Mesh::new(agent, shutdown)));
-    Routes::new(mesh).add_service(traffic).add_service(xds)
+    routes.add_service(mesh).add_service(traffic).add_service(xds)
 }
 
 /// Counts a call against the same rate limits as HTTP requests.

@@ -3,6 +3,7 @@
 //! INVARIANT: a stream is authorized like a `Watch` stream. It gets the configuration and the
 //! certificate of one registered sidecar, whatever resources it requests.
 
+mod key_reports;
 mod relay;
 mod replay;
 mod status;
@@ -11,6 +12,7 @@ mod stream;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream::BoxStream};
 use lictor_api::{
     mesh::v1::{WatchRequest, watch_request::Subject},
     types::catalog::{NodeService, ServiceKind},
@@ -20,8 +22,9 @@ use lictor_node::Agent;
 use lictor_xds::{Greeting, Node};
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Status, Streaming, body::Body};
+use tonic::{Request, Status, body::Body};
 
+pub(super) use self::key_reports::KeyReports;
 use self::{status::StatusReporter, stream::EnvoyStream};
 use crate::{
     admission::Admission,
@@ -39,29 +42,37 @@ pub(super) const DELTA_PATH: &str =
 const NODE_KEY: &str = "x-lictor-node-bin";
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+type Requests = BoxStream<'static, Result<Bytes, Status>>;
+
 #[derive(Clone)]
 pub(super) enum XdsService {
     Server(Arc<XdsServer>),
-    Relay(Relay),
+    Relay(Relay, KeyReports),
 }
 
 pub(super) struct XdsServer {
     agent: Arc<Agent>,
     shutdown: CancellationToken,
     admission: Admission,
+    /// `None` for relayed streams, whose client agent receives the reports.
+    key_reports: Option<KeyReports>,
 }
 
 /// A stream whose first request has arrived.
 struct Opening {
     node: Node,
     first: Bytes,
-    rest: Streaming<Bytes>,
+    rest: Requests,
 }
 
 impl XdsService {
-    pub(super) fn for_server(agent: Arc<Agent>, shutdown: CancellationToken) -> Self {
+    pub(super) fn for_server(
+        agent: Arc<Agent>,
+        shutdown: CancellationToken,
+        key_reports: Option<KeyReports>,
+    ) -> Self {
         let admission = Admission::for_xds(agent.clone());
-        Self::Server(Arc::new(XdsServer { agent, shutdown, admission }))
+        Self::Server(Arc::new(XdsServer { agent, shutdown, admission, key_reports }))
     }
 
     async fn serve(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
@@ -72,7 +83,9 @@ impl XdsService {
         let head = Request::from_parts(metadata, extensions, ());
         match self {
             Self::Server(server) => server.serve(head, body).await,
-            Self::Relay(relay) => relay::forward(&relay, head, body).await,
+            Self::Relay(relay, key_reports) => {
+                relay::forward(&relay, head, key_reports.attach(Opening::read(body).await?)).await
+            }
         }
     }
 }
@@ -108,6 +121,10 @@ impl XdsServer {
         }
         let policy = crate::relay::client_policy(head.metadata());
         let watch = Watch::new(&self.agent, requester, target, capabilities(), policy, slot)?;
+        let opening = match &self.key_reports {
+            Some(key_reports) => key_reports.attach(opening),
+            None => opening,
+        };
         let stream = EnvoyStream::new(self.agent.clone(), watch, reporter, opening)?;
         Ok(stream_response(stream.into_responses(self.shutdown.clone())))
     }
@@ -124,7 +141,7 @@ impl Opening {
         let node = node.filter(|node| !node.id.is_empty()).ok_or_else(|| {
             Status::invalid_argument("node.id must be the service ID of a registered sidecar")
         })?;
-        Ok(Self { node, first, rest })
+        Ok(Self { node, first, rest: rest.boxed() })
     }
 }
 

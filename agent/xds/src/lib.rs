@@ -35,7 +35,7 @@ mod transparent;
 
 pub use self::{
     recording::Recording,
-    request::{EnvoyVersion, Greeting, Node, Rejection, Request},
+    request::{EnvoyVersion, Greeting, KeyReport, Node, Rejection, Request},
     resource::{EndpointChanges, Kind, Problem, Resources},
     session::{Session, TooManyNames},
     translator::Translator,

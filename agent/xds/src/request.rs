@@ -21,6 +21,36 @@ pub struct Request {
     pub response_nonce: String,
     #[prost(message, optional, tag = "7")]
     pub rejection: Option<Rejection>,
+    /// The secret for this stream's key reports. Envoy's agent adds it to the first request.
+    #[prost(string, tag = "1000")]
+    pub report_ticket: String,
+    /// Envoy's agent sends it in a request without a type, which older servers ignore.
+    #[prost(message, optional, tag = "1001")]
+    pub key_report: Option<KeyReport>,
+}
+
+/// The state of a JWT provider's keys. xDS has no message for it, so a script calls the agent.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct KeyReport {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) provider: u64,
+    #[prost(bool, tag = "2")]
+    pub(crate) has_keys: bool,
+}
+
+impl KeyReport {
+    pub const SERVICE: &str = "lictor.mesh.v1.Envoy";
+    pub const PATH: &str = "/lictor.mesh.v1.Envoy/ReportKeys";
+    /// Its value is `TICKET PROVIDER loaded` or `TICKET PROVIDER missing`.
+    pub const HEADER: &str = "x-lictor-key-report";
+
+    /// Returns the ticket and the report in a value of [`Self::HEADER`].
+    pub fn parse(value: &str) -> Option<(&str, Self)> {
+        let (ticket, rest) = value.split_once(' ')?;
+        let (provider, state @ ("loaded" | "missing")) = rest.split_once(' ')? else { return None };
+        let provider = u64::from_str_radix(provider, 16).ok()?;
+        Some((ticket, Self { provider, has_keys: state == "loaded" }))
+    }
 }
 
 /// Envoy's reason for rejecting a response.

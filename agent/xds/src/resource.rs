@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use lictor_api::mesh::{CONFIG_IGNORED, CONFIG_UNSUPPORTED};
 use lictor_rules::stable_hash;
 
-use crate::inbound::{inputs::Inputs, jwt_filter::JwtFilter, sources::Sources};
+use crate::inbound::{jwt_filter::JwtFilter, prerequisites::Prerequisites, sources::Sources};
 
 /// The types of resources, in the order in which they are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,8 +78,10 @@ pub(crate) struct Resource {
     pub(crate) reads_files: bool,
     pub(crate) renewal: Option<Arc<Renewal>>,
     /// Set for the filter that applies the intentions.
-    pub(crate) inputs: Option<Arc<Inputs>>,
+    pub(crate) prerequisites: Option<Arc<Prerequisites>>,
     pub(crate) jwt_filter: Option<Arc<JwtFilter>>,
+    /// Set for the cluster of a key server. A rejection names the provider instead of the cluster.
+    pub(crate) jwt_provider: Option<Box<str>>,
 }
 
 /// A change that Envoy applies fully only if it creates a listener anew.
@@ -114,8 +116,9 @@ impl Resource {
             upstream: None,
             reads_files: false,
             renewal: None,
-            inputs: None,
+            prerequisites: None,
             jwt_filter: None,
+            jwt_provider: None,
         }
     }
 
@@ -202,9 +205,7 @@ impl Resources {
     pub(crate) fn collect<'a>(groups: impl Iterator<Item = &'a Group>) -> Self {
         let mut all = Self::default();
         for group in groups {
-            for resource in &group.resources {
-                all.by_kind[resource.kind as usize].insert(resource.name.clone(), resource.clone());
-            }
+            all.insert(&group.resources);
             all.problems.extend_from_slice(&group.problems);
         }
         // A status report has room for only the first problems.
@@ -212,8 +213,20 @@ impl Resources {
         all
     }
 
-    pub(crate) fn inputs(&self) -> Option<&Arc<Inputs>> {
-        self.of(Kind::HttpFilter).values().find_map(|it| it.inputs.as_ref())
+    pub(crate) fn insert(&mut self, resources: &[Arc<Resource>]) {
+        for resource in resources {
+            self.by_kind[resource.kind as usize].insert(resource.name.clone(), resource.clone());
+        }
+    }
+
+    pub(crate) fn remove(&mut self, resources: &[Arc<Resource>]) {
+        for resource in resources {
+            self.by_kind[resource.kind as usize].remove(&resource.name);
+        }
+    }
+
+    pub(crate) fn prerequisites(&self) -> Option<&Arc<Prerequisites>> {
+        self.of(Kind::HttpFilter).values().find_map(|it| it.prerequisites.as_ref())
     }
 
     pub(crate) fn of(&self, kind: Kind) -> &BTreeMap<String, Arc<Resource>> {

@@ -1,7 +1,8 @@
 //! The state of one xDS stream: what Envoy has, and what it gets next.
 //!
 //! A route or listener is sent only when the clusters are ready, and a cluster is removed only when
-//! nothing refers to it. Certificates and intentions never wait for other resources.
+//! nothing refers to it. Certificates never wait for other resources. Intentions wait only for new
+//! JWT providers and scripts.
 //!
 //! INVARIANT: each kind has at most one unacknowledged response. A slow Envoy therefore gets the
 //! newest resources in fewer responses, and nothing is queued.
@@ -9,6 +10,7 @@
 mod channel;
 mod filter_order;
 mod key_clusters;
+mod key_failures;
 mod listeners;
 mod rejection;
 
@@ -24,16 +26,18 @@ use self::{
     channel::{Batch, Channel},
     filter_order::FilterOrder,
     key_clusters::UnusedKeyClusters,
+    key_failures::KeyFailures,
     listeners::Listeners,
 };
 use crate::{
-    inbound::{filter_resource, jwt::is_refresh_cluster},
+    inbound::{filter_resource, key_slots::is_refresh_cluster},
     request::Request,
     resource::{EndpointChanges, Kind, Problem, Resource, Resources},
 };
 
 /// Maximum memory for the names of one kind that Envoy requests or claims to have.
 const MAX_NAME_BYTES: usize = 8 << 20;
+const MAX_TICKET_BYTES: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
 #[error("the stream's resource names exceed {MAX_NAME_BYTES} bytes")]
@@ -50,6 +54,7 @@ pub struct Session {
     listeners: Option<Listeners>,
     filter_order: FilterOrder,
     key_clusters: UnusedKeyClusters,
+    key_failures: KeyFailures,
     /// The kinds that are known to need no response. Comparing them would dominate the cost of a change.
     is_idle: [bool; Kind::ALL.len()],
     last_nonce: u64,
@@ -58,11 +63,12 @@ pub struct Session {
 impl Session {
     /// Each stream of an Envoy needs another `seed`.
     pub fn new(seed: u32) -> Self {
-        Self { last_nonce: seed.into(), ..Self::default() }
+        Self { last_nonce: seed.into(), filter_order: FilterOrder::new(seed), ..Self::default() }
     }
 
     pub fn set_resources(&mut self, mut resources: Resources) {
-        self.filter_order.adapt(&mut resources);
+        self.filter_order
+            .add_preparation(&mut resources, &self.channels[Kind::HttpFilter as usize]);
         self.resources = Some(resources);
         self.adapt_listeners();
     }
@@ -72,10 +78,10 @@ impl Session {
             let translated = &mut resources.by_kind[Kind::Listener as usize];
             *translated = listeners.adapt(std::mem::take(translated));
         }
-        self.compare_again();
+        self.on_changed_resources();
     }
 
-    fn compare_again(&mut self) {
+    fn on_changed_resources(&mut self) {
         let Some(resources) = &self.resources else { return };
         for kind in Kind::ALL {
             self.channels[kind as usize].forget_outdated_rejections(resources.of(kind));
@@ -86,7 +92,7 @@ impl Session {
 
     fn update_filter_order(&mut self) {
         if self.resources.as_mut().is_some_and(|it| self.filter_order.update(it)) {
-            self.compare_again();
+            self.on_changed_resources();
         }
     }
 
@@ -104,6 +110,11 @@ impl Session {
     /// # Errors
     /// The stream must end.
     pub fn receive(&mut self, request: Request) -> Result<(), TooManyNames> {
+        if let Some(report) = request.key_report
+            && let Some(current) = self.resources.as_ref().and_then(Resources::prerequisites)
+        {
+            self.key_failures.record(report, current);
+        }
         let Some(kind) = Kind::of_type_url(&request.type_url) else {
             return Ok(());
         };
@@ -111,8 +122,11 @@ impl Session {
             self.listeners = Some(Listeners::from_versions(&request.initial_versions));
             self.adapt_listeners();
         }
-        if kind == Kind::HttpFilter && !self.channel(kind).is_requested() {
-            self.filter_order.resume(&request.initial_versions);
+        if !self.channel(kind).is_requested() {
+            if (1..=MAX_TICKET_BYTES).contains(&request.report_ticket.len()) {
+                self.filter_order.set_report_ticket(&request.report_ticket);
+            }
+            self.filter_order.resume(kind, &request.initial_versions);
             self.update_filter_order();
         }
         self.is_idle[kind as usize] = false;
@@ -160,22 +174,34 @@ impl Session {
         Some(response)
     }
 
-    /// Returns whether [`Self::retry`] must be called regularly, even without a problem.
-    pub fn needs_retries(&self) -> bool {
+    /// Returns whether new intentions wait for their JWT providers. The caller limits that time with
+    /// [`Self::release_intentions`].
+    pub fn holds_intentions(&self) -> bool {
+        self.filter_order.awaits_clusters()
+    }
+
+    pub fn release_intentions(&mut self) {
+        self.filter_order.expire_wait();
+    }
+
+    /// Returns whether [`Self::tick`] must be called regularly, even without a problem.
+    pub fn needs_ticks(&self) -> bool {
         self.resources.as_ref().is_some_and(|resources| {
             resources.of(Kind::HttpFilter).values().any(|it| it.reads_files)
+                || !self.key_failures.is_empty()
                 || UnusedKeyClusters::find(self.channel(Kind::Cluster), resources).next().is_some()
         })
     }
 
     /// Sends the rejected resources again, and those that read files. A port may have become free,
-    /// or a file may have changed. Also removes the clusters of former JWT providers.
-    pub fn retry(&mut self) {
+    /// or a file may have changed. Also expires key reports, and the clusters of former JWT providers.
+    pub fn tick(&mut self) {
+        self.key_failures.tick();
         let settled = self.resources.iter().filter(|it| self.is_current(it, Kind::HttpFilter));
         let unused =
             settled.flat_map(|it| UnusedKeyClusters::find(self.channel(Kind::Cluster), it));
         let unused = unused.cloned().collect();
-        self.key_clusters.record_retry(unused);
+        self.key_clusters.record_tick(unused);
         self.is_idle.fill(false);
         self.channels.iter_mut().for_each(Channel::retry_rejected);
         let filters = self.resources.iter().flat_map(|it| it.of(Kind::HttpFilter).values());
@@ -187,7 +213,14 @@ impl Session {
     /// Returns Envoy's rejections, followed by the problems of the translation.
     pub fn problems(&self) -> impl Iterator<Item = &Problem> {
         let translated = self.resources.iter().flat_map(|resources| &resources.problems);
-        self.channels.iter().flat_map(Channel::problems).chain(translated)
+        let rejections = self.channels.iter().flat_map(Channel::problems);
+        rejections.chain(translated).chain(self.filter_order.problems())
+    }
+
+    /// Describes each JWT provider whose tokens Envoy denies for a lack of keys.
+    pub fn key_failures(&self) -> impl Iterator<Item = String> {
+        let resources = self.resources.iter().filter(|_| !self.key_failures.is_empty());
+        resources.filter_map(Resources::prerequisites).flat_map(|it| self.key_failures.describe(it))
     }
 
     pub fn awaits_acknowledgement(&self) -> bool {
@@ -225,6 +258,8 @@ impl Session {
             Kind::Listener if self.channel(Kind::HttpFilter).awaits_acknowledgement() => {
                 return None;
             }
+            // A denied caller could open a stream on the new listener, which no drain would end.
+            Kind::Listener if self.holds_intentions() => return None,
             Kind::Cluster if !batch.removed.is_empty() && !self.are_routes_current(resources) => {
                 // The old filter keeps its downloads until the new one can follow at once.
                 let is_prepared = self.channel(Kind::HttpFilter).can_send()

@@ -2,14 +2,14 @@
 
 use std::{fs, time::Duration};
 
-use harness::{eventually, within};
+use harness::{Agent, eventually, within};
 use lictor_api::envoy_settings::SUPPORTED_ENVOY_VERSIONS;
 use serde_json::json;
 
-use super::start_with_envoy_destination;
+use super::{provider_changes::require_provider, start_with_envoy_destination};
 use crate::rig::{
     jwt::TokenIssuer,
-    mesh::{CALLER, Mesh},
+    mesh::{CALLER, Mesh, Pair},
     nginx::start_nginx,
     tls::ca_pem,
 };
@@ -68,4 +68,49 @@ fn each_provider_follows_only_its_own_keys() {
     // The file is read again only after the remote keys have expired.
     within(Duration::from_secs(40), "the new keys", || (accepting(&new) == ["file"]).then_some(()));
     assert_eq!(accepting(&old), ["remote"]);
+
+    // The key server is still down, so a new filter for `remote` would have no keys.
+    let keys = &providers[0].1;
+    pair.mesh.write_entry("jwt-provider", "misnamed", json!({ "JSONWebKeySet": keys }));
+    eventually("the edit", || (accepting(&new) == ["file", "misnamed"]).then_some(()));
+    assert_eq!(accepting(&old), ["remote"]);
+    let findings = pair.mesh.expect_output("doctor", 1, &["missing.json"]);
+    assert!(!findings.contains("provider remote"), "a wrong signature is reported: {findings}");
+}
+
+#[test]
+#[ignore = "needs nginx, pip3 and a download of Envoy"]
+fn missing_keys_are_reported_and_removed_keys_expire() {
+    let [newest, .., oldest] = SUPPORTED_ENVOY_VERSIONS;
+    for version in [newest, oldest] {
+        let server = Agent::server(json!({}));
+        let mesh = Mesh::with_agent(Agent::client(&server));
+        mesh.write_entry("service-defaults", "api", json!({ "Protocol": "http" }));
+        let Pair { mesh, client, application: _application } =
+            start_with_envoy_destination(mesh, version);
+        let ((_key_server, [.., port]), issuer) =
+            (start_nginx(mesh.agent.dir()), TokenIssuer::generate());
+        let cluster = json!({ "TLSCertificates": { "TrustedCA": { "InlineString": ca_pem() } } });
+        let remote = json!({ "URI": format!("https://localhost:{port}/keys.json"), "CacheDuration": "2s", "JWKSCluster": cluster });
+        mesh.write_entry("jwt-provider", "login", json!({ "JSONWebKeySet": { "Remote": remote } }));
+        require_provider(&mesh, "login");
+        client.wait_for_outcome("GET /", "403");
+        let token = format!("authorization: Bearer {}", issuer.sign(&json!({})));
+        assert_eq!(client.outcome("GET /", &[&token]), "403");
+        let finding = ["rejects valid JWTs", "provider login: Envoy cannot download"];
+        mesh.expect_output("doctor", 1, &finding);
+        let explanation = mesh.expect_output("explain web api", 1, &finding);
+        assert!(!explanation.contains("x-lictor-reason"), "{explanation}");
+
+        let file = mesh.agent.dir().join("nginx/files/keys.json");
+        fs::write(&file, issuer.key_set().to_string()).unwrap();
+        eventually("the keys", || (client.outcome("GET /", &[&token]) == "api-1").then_some(()));
+        mesh.expect_output("doctor", 0, &[]);
+
+        // A cache of tokens would still accept this one.
+        fs::write(&file, TokenIssuer::generate().key_set().to_string()).unwrap();
+        eventually("the revocation", || {
+            (client.outcome("GET /", &[&token]) == "403").then_some(())
+        });
+    }
 }

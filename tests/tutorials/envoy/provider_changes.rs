@@ -1,12 +1,14 @@
 //! Requests with a valid token succeed while their JWT providers are edited and replaced.
 
 use std::{
-    net::TcpListener,
+    fs::{self, Permissions},
+    net::{TcpListener, UdpSocket},
+    os::unix::fs::PermissionsExt as _,
     sync::atomic::{AtomicBool, Ordering},
     thread,
 };
 
-use harness::eventually;
+use harness::{eventually, tools};
 use lictor_api::envoy_settings::SUPPORTED_ENVOY_VERSIONS;
 use serde_json::{Value, json};
 
@@ -71,7 +73,7 @@ fn write_provider(mesh: &Mesh, name: &str, keys: &Value, label: &str) {
     mesh.write_entry("jwt-provider", name, entry);
 }
 
-fn require_provider(mesh: &Mesh, name: &str) {
+pub(super) fn require_provider(mesh: &Mesh, name: &str) {
     let sources = json!([{ "Name": CALLER, "Action": "allow" }]);
     let entry = json!({ "Sources": sources, "JWT": { "Providers": [{ "Name": name }] } });
     mesh.write_entry("service-intentions", "api", entry);
@@ -88,24 +90,26 @@ fn request_that_waits_for_keys_outlasts_changes_of_its_provider() {
     for version in VERSIONS {
         let Pair { mesh, client, application: _application } =
             start_with_envoy_destination(Mesh::start("http"), version);
-        let mut server = KeyServer::start();
-        write_provider(&mesh, "login", &server.keys(), "label-0");
+        let mut servers = [(); 2].map(|()| KeyServer::start());
+        write_provider(&mesh, "login", &servers[0].keys(), "label-0");
         require_provider(&mesh, "login");
         client.wait_for_outcome("GET /", "403");
         let (mut waiting, mut previous) = (Vec::new(), "label-0");
         for (name, label) in [("login", "label-1"), ("other", "label-2"), ("other", "label-3")] {
+            servers.reverse();
+            let [next_server, server] = &mut servers;
             let before = server.accept();
             waiting.push(client.start_request("GET /", &[&server.authorization()]));
             // The background download may start only now.
             eventually("the request's downloads", || (server.accept() > before + 1).then_some(()));
-            write_provider(&mesh, name, &server.keys(), label);
+            write_provider(&mesh, name, &next_server.keys(), label);
             require_provider(&mesh, name);
             eventually("the change", || {
                 (has_label(&mesh, label) && !has_label(&mesh, previous)).then_some(())
             });
             previous = label;
         }
-        server.respond();
+        servers.iter_mut().for_each(KeyServer::respond);
         for mut connection in waiting {
             assert_eq!(connection.read_head().unwrap().status(), 200, "{version}");
         }
@@ -119,7 +123,7 @@ fn no_request_fails_while_one_provider_replaces_another() {
         start_with_envoy_destination(Mesh::start("http"), VERSIONS[0]);
     let mut server = KeyServer::start();
     let file = mesh.agent.dir().join("keys.json");
-    std::fs::write(&file, server.issuer.key_set().to_string()).unwrap();
+    fs::write(&file, server.issuer.key_set().to_string()).unwrap();
     let (local, remote) = (json!({ "Local": { "Filename": file } }), server.keys());
     let providers = [("one", &local), ("two", &local), ("three", &remote), ("four", &remote)];
     for (name, keys) in providers {
@@ -151,4 +155,35 @@ fn no_request_fails_while_one_provider_replaces_another() {
             callers.iter().all(|it| it.is_finished()).then_some(())
         });
     });
+}
+
+#[test]
+#[ignore = "needs root, pip3 and a download of Envoy"]
+fn replaced_keys_do_not_outlast_a_hanging_dns_lookup() {
+    tools::require_root();
+    let (mut mesh, dns_server) = (Mesh::start("http"), UdpSocket::bind("127.0.0.1:0").unwrap());
+    let [settings, program, file] =
+        ["resolv.conf", "envoy", "keys.json"].map(|it| mesh.agent.dir().join(it));
+    fs::write(&settings, format!("nameserver {}\n", dns_server.local_addr().unwrap())).unwrap();
+    let command = format!("mount --bind {settings:?} /etc/resolv.conf && exec \"$0\" \"$@\"");
+    let envoy = tools::envoy();
+    fs::write(&program, format!("#!/bin/sh\nexec unshare -m sh -c '{command}' {envoy:?} \"$@\"\n"))
+        .unwrap();
+    fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
+    mesh.envoy = Some(program);
+    let Pair { mesh, client, application: _application } = Pair::start_in(mesh);
+    let old = KeyServer::start();
+    fs::write(&file, old.issuer.key_set().to_string()).unwrap();
+    write_provider(&mesh, "old", &json!({ "Local": { "Filename": file } }), "");
+    write_provider(&mesh, "new", &json!({ "Remote": { "URI": "http://keys.test/" } }), "");
+    require_provider(&mesh, "old");
+    client.wait_for_outcome("GET /", "403");
+    let outcome = || client.outcome("GET /", &[&old.authorization()]);
+    assert_eq!(outcome(), "api-1");
+
+    require_provider(&mesh, "new");
+    eventually("the denial", || (outcome() == "403").then_some(()));
+    let warming = mesh.admin_of("api-1").outcome("GET /stats?filter=warming_clusters", &[]);
+    assert!(warming.contains("warming_clusters: 2"), "the lookup has ended: {warming}");
+    mesh.expect_output("doctor", 1, &["provider new: Envoy cannot download"]);
 }

@@ -104,7 +104,8 @@ fn each_unusable_key_file_denies_only_its_own_provider() {
         let keys = issuer.key_set().to_string();
         let unusable = [("missing", None), ("text", Some("no keys")), ("invalid", Some("{}"))];
         let usable = ["a", "b", "c", "d", "e", "missing-2"].map(|it| (it, Some(&*keys)));
-        let permissions = Vec::from_iter(unusable.iter().chain(&usable).map(|(name, content)| {
+        let all = unusable.iter().chain(&usable).chain(&[("empty", Some(""))]);
+        let permissions = Vec::from_iter(all.map(|(name, content)| {
             let file = pair.mesh.agent.dir().join(name);
             content.inspect(|it| fs::write(&file, it).unwrap());
             let keys = json!({ "Local": { "Filename": file } });
@@ -122,6 +123,9 @@ fn each_unusable_key_file_denies_only_its_own_provider() {
         let outcome = |name| pair.client.outcome(&format!("GET /{name}"), &[&bearer]);
         assert_eq!(unusable.map(|it| outcome(it.0)), ["403"; 3], "{version}");
         assert_eq!(usable.map(|it| outcome(it.0)), ["api-1"; 6], "{version}");
+        // Envoy accepts an empty file, so only a request shows that it has no keys.
+        assert_eq!(outcome("empty"), "403", "{version}");
+        wait_for_finding(&pair.mesh, &["doctor"], &["provider empty: Envoy finds no key in"]);
 
         // COMPAT: version 127823c5 has this metric.
         let metric = "extension_config_discovery.http_filter.jwt-providers.config_fail: ";

@@ -96,7 +96,7 @@ impl ProxyProblem {
             Code::KeySetUnusable => (
                 Broken,
                 "rejects valid JWTs",
-                "check the key server, and the provider's URI and TrustedCA",
+                "check the provider's key file, or its key server, URI and TrustedCA",
             ),
             Code::Disconnected => (
                 Unknown,

@@ -45,9 +45,9 @@ const CERTIFICATE_CALLERS: [&str; 5] = ["server", "dc2", "client", "leaf", "nobo
 const TOKEN_CALLERS: [&str; 11] =
     ["anon", "read", "web", "root", "unix", "junk", "pod", "oper", "acl", "bare", "mach"];
 
-/// Returns the HTTP/2 path of every method in the `.proto` files, and that of xDS.
+/// Returns the HTTP/2 path of every method in the `.proto` files, and those for Envoy.
 fn grpc_method_paths() -> BTreeSet<String> {
-    let mut methods = BTreeSet::from([DELTA_PATH.to_owned()]);
+    let mut methods = BTreeSet::from([DELTA_PATH, lictor_xds::KeyReport::PATH].map(String::from));
     let mut directories = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../api/proto")];
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).unwrap() {

@@ -3,11 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{
-    FutureExt as _, StreamExt as _,
-    future::ready,
-    stream::{self, BoxStream},
-};
+use futures_util::{FutureExt as _, StreamExt as _, future::ready, stream};
 use http::{
     HeaderValue, Method, Uri,
     header::{CONTENT_TYPE, TE},
@@ -26,7 +22,7 @@ use tonic::{
     metadata::{GRPC_CONTENT_TYPE, MetadataMap, MetadataValue},
 };
 
-use super::{DELTA_PATH, NODE_KEY, Opening, invalid_request, replay};
+use super::{DELTA_PATH, NODE_KEY, Opening, Requests, invalid_request, replay};
 use crate::{
     framing::{message_frame, response_messages, stream_response},
     recordings::{Recorded, Recorder},
@@ -36,9 +32,8 @@ use crate::{
 pub(super) async fn forward(
     relay: &Relay,
     head: Request<()>,
-    body: Body,
+    Opening { node, first, rest }: Opening,
 ) -> Result<http::Response<Body>, Status> {
-    let Opening { node, first, rest } = Opening::read(body).await?;
     let (credentials, ..) = relay.prepare_forwarded_request(head).into_parts();
     let mut metadata = credentials.clone();
     let end = relay.add_policy(&mut metadata);
@@ -104,7 +99,7 @@ fn record_request(recorder: Option<&Recorder>, bytes: Bytes) -> Result<Bytes, St
 async fn open(
     relay: &Relay,
     mut metadata: MetadataMap,
-    requests: BoxStream<'static, Result<Bytes, Status>>,
+    requests: Requests,
 ) -> Result<Streaming<Bytes>, Status> {
     let node_name = MetadataValue::from_bytes(relay.agent.config.load().node_name.as_bytes());
     metadata.insert_bin(NODE_KEY, node_name);

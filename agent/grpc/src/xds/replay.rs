@@ -21,8 +21,9 @@ use lictor_server::ca::sign::pem_expiry;
 use lictor_xds::{Kind, Request, Session};
 use prost::Message as _;
 use tokio::time::timeout;
-use tonic::{Streaming, metadata::MetadataMap};
+use tonic::metadata::MetadataMap;
 
+use super::Requests;
 use crate::{ResponseStream, recordings::Owner, relay::Relay};
 
 /// Envoy requests the last resources right after it has acknowledged the listeners.
@@ -50,8 +51,8 @@ pub(super) fn start(relay: &Relay, owner: &Owner, first: &[u8]) -> Option<Box<Se
     Some(session)
 }
 
-pub(super) fn serve(session: Box<Session>, requests: Streaming<Bytes>) -> ResponseStream<Vec<u8>> {
-    let next = |(mut session, mut requests): (Box<Session>, Streaming<Bytes>)| async move {
+pub(super) fn serve(session: Box<Session>, requests: Requests) -> ResponseStream<Vec<u8>> {
+    let next = |(mut session, mut requests): (Box<Session>, Requests)| async move {
         loop {
             if let Some(response) = session.next_response() {
                 return Some((Ok(response), (session, requests)));

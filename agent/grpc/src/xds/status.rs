@@ -33,7 +33,7 @@ pub(super) struct StatusReporter {
     status: SidecarStatus,
     problems: Vec<Problem>,
     due: Instant,
-    retry_at: Instant,
+    tick_at: Instant,
     /// Resolves to whether the leader has the report.
     submission: Option<BoxFuture<'static, bool>>,
     rounds: RoundParticipant,
@@ -65,7 +65,7 @@ impl StatusReporter {
             status: SidecarStatus { version, ..SidecarStatus::default() },
             problems: Vec::new(),
             due: Instant::now() + REPORT_DELAY,
-            retry_at: Instant::now() + PROBLEM_PERIOD,
+            tick_at: Instant::now() + PROBLEM_PERIOD,
             submission: None,
         }
     }
@@ -100,16 +100,29 @@ impl StatusReporter {
             );
         }
         if self.problems.is_empty() {
-            self.retry_at = Instant::now() + PROBLEM_PERIOD;
+            self.tick_at = Instant::now() + PROBLEM_PERIOD;
         }
         self.status.failures = problems.iter().map(|problem| self.failure(problem)).collect();
         self.problems = problems.into_iter().cloned().collect();
         self.due = self.due.min(Instant::now() + REPORT_DELAY);
     }
 
+    pub(super) fn set_key_failures(&mut self, failures: impl Iterator<Item = String>) {
+        let problem = |detail| ReportedProblem {
+            code: Code::KeySetUnusable.into(),
+            detail,
+            ..ReportedProblem::default()
+        };
+        let problems = Vec::from_iter(failures.take(MAX_REPORTED_FAILURES).map(problem));
+        if problems != self.status.problems {
+            self.status.problems = problems;
+            self.due = self.due.min(Instant::now() + REPORT_DELAY);
+        }
+    }
+
     /// Submits the reports that are due. Returns when it is time to retry the rejected resources,
     /// or for the session's other regular work. Cancel safe.
-    pub(super) async fn report_until_retry(&mut self, needs_retries: bool) {
+    pub(super) async fn report_until_tick(&mut self, needs_ticks: bool) {
         loop {
             if let Some(submission) = &mut self.submission {
                 if !submission.await {
@@ -121,16 +134,16 @@ impl StatusReporter {
                 self.rounds.record_answer(round);
             }
             let has_problems = !self.problems.is_empty();
-            let is_retry_next = (has_problems || needs_retries) && self.retry_at <= self.due;
+            let is_tick_next = (has_problems || needs_ticks) && self.tick_at <= self.due;
             tokio::select! {
-                () = sleep_until(if is_retry_next { self.retry_at } else { self.due }) => {}
+                () = sleep_until(if is_tick_next { self.tick_at } else { self.due }) => {}
                 round = self.rounds.next_round() => {
                     (self.round, self.submission) = (Some(round), self.submit_in_round(round));
                     continue;
                 }
             }
-            if is_retry_next {
-                self.retry_at = Instant::now() + PROBLEM_PERIOD;
+            if is_tick_next {
+                self.tick_at = Instant::now() + PROBLEM_PERIOD;
                 return;
             }
             self.due = Instant::now() + if has_problems { PROBLEM_PERIOD } else { REPORT_PERIOD };
@@ -150,7 +163,9 @@ impl StatusReporter {
                 detail: format!("Envoy has not acknowledged an update for {} s", waited.as_secs()),
                 ..ReportedProblem::default()
             });
-        SidecarStatus { problems: Vec::from_iter(problem), ..self.status.clone() }
+        let mut status = self.status.clone();
+        status.problems.extend(problem);
+        status
     }
 
     fn submit(&self) -> BoxFuture<'static, bool> {

@@ -7,17 +7,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use lictor_api::types::connect::LeafCert;
 use lictor_node::Agent;
 use lictor_server::ca::CaError;
 use lictor_xds::{Request, Session, Translator};
 use prost::Message as _;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
-use super::{Opening, invalid_request, status::StatusReporter};
+use super::{Opening, Requests, invalid_request, status::StatusReporter};
 use crate::{
     ResponseStream,
     admission::not_a_server,
@@ -28,6 +28,8 @@ use crate::{
 /// Maximum duration of one wait for the renewal of a certificate.
 const RENEWAL_WAIT: Duration = Duration::from_secs(3600);
 const SIGNING_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum time that new intentions wait for the clusters of new JWT providers.
+const MAX_INTENTIONS_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) struct EnvoyStream {
     agent: Arc<Agent>,
@@ -35,10 +37,11 @@ pub(super) struct EnvoyStream {
     /// The service of the certificate.
     service: String,
     next_leaf: BoxFuture<'static, Result<LeafCert, Status>>,
-    requests: Streaming<Bytes>,
+    requests: Requests,
     translator: Translator,
     session: Session,
     reporter: StatusReporter,
+    intentions_deadline: Option<Instant>,
 }
 
 impl EnvoyStream {
@@ -58,6 +61,7 @@ impl EnvoyStream {
             translator: Translator::new(opening.node.version()),
             session: Session::new(rand::random()),
             reporter,
+            intentions_deadline: None,
         });
         stream.receive(&opening.first)?;
         Ok(stream)
@@ -91,11 +95,15 @@ impl EnvoyStream {
             }
             self.reporter.set_problems(self.session.problems());
             self.reporter.set_waiting(self.session.awaits_acknowledgement());
+            self.reporter.set_key_failures(self.session.key_failures());
+            let deadline =
+                self.intentions_deadline.unwrap_or_else(|| Instant::now() + MAX_INTENTIONS_DELAY);
+            self.intentions_deadline = self.session.holds_intentions().then_some(deadline);
             let translate = |Compiled { config, upstreams, .. }| {
                 Some(self.translator.update(config.as_ref(), upstreams))
             };
             tokio::select! {
-                request = self.requests.message() => match request? {
+                request = self.requests.next() => match request.transpose()? {
                     Some(request) => self.receive(&request)?,
                     None => return Ok(None),
                 },
@@ -104,14 +112,20 @@ impl EnvoyStream {
                     None => self.publish()?,
                 },
                 leaf = &mut self.next_leaf => self.set_certificate(&leaf?)?,
-                () = self.reporter.report_until_retry(self.session.needs_retries()) => self.session.retry(),
+                () = sleep_until(deadline), if self.session.holds_intentions() => {
+                    self.session.release_intentions();
+                }
+                () = self.reporter.report_until_tick(self.session.needs_ticks()) => self.session.tick(),
             }
         }
     }
 
     fn receive(&mut self, request: &[u8]) -> Result<(), Status> {
-        self.reporter.set_waiting(false);
         let request = Request::decode(request).map_err(invalid_request)?;
+        // A worker thread sends the key reports, so they do not show that Envoy reads the stream.
+        if request.key_report.is_none() {
+            self.reporter.set_waiting(false);
+        }
         self.session.receive(request).map_err(|error| Status::resource_exhausted(error.to_string()))
     }
 

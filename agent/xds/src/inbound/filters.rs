@@ -8,11 +8,12 @@ use std::sync::Arc;
 use lictor_mesh::proxy::ProxyConfig;
 
 use super::{
-    external_authorization, filter_resource,
-    inputs::Inputs,
-    intentions,
+    external_authorization, filter_resource, intentions,
+    jwt::TokenChecks,
+    key_slots::SLOT_FILTERS,
     matches::Matches,
-    preparation::{self, AFTER_INTENTIONS, BEFORE_INTENTIONS, LOCAL_PROVIDERS, REMOTE_PROVIDERS},
+    preparation::{AFTER_INTENTIONS, BEFORE_INTENTIONS, LOCAL_PROVIDERS},
+    prerequisites::Prerequisites,
     scripts,
 };
 use crate::{request::Features, resource::Group};
@@ -21,7 +22,8 @@ pub(crate) const INTENTIONS: &str = "intentions";
 /// `proxy-defaults` and `service-defaults` can each add one service without a new listener.
 const MIN_AUTHORIZATION_FILTERS: usize = 2;
 
-/// Adds the filters to `group`, and returns their names in order.
+/// Returns the names of all filters in order, and adds the deciding ones to `group`. The
+/// [others](super::preparation) depend on the stream, so the session adds them.
 pub(super) fn translate(
     config: &ProxyConfig,
     features: Features,
@@ -30,18 +32,19 @@ pub(super) fn translate(
     let (policy, handling) = (&config.policy, &config.request_handling);
     let http = handling.inbound_http.as_ref();
     let providers = http.map_or(&[][..], |_| &policy.jwt_providers);
-    let inputs = Inputs::new(providers, scripts::compares_headers(policy));
-    preparation::translate(&inputs, group);
+    let needed = Prerequisites::new(providers, scripts::compares_headers(policy));
+    let tokens = TokenChecks::new(&needed, features);
     let checks_readings = !http.and_then(|it| it.normalization).is_some_and(|it| it.keep_raw_path);
-    let rules = intentions::translate(policy, Matches { checks_readings, features }, group);
+    let rules =
+        intentions::translate(policy, Matches { checks_readings, features }, &tokens, group);
     let mut intentions = filter_resource::new(INTENTIONS, false, Some(rules));
-    intentions.content.version += &inputs.version_suffix();
-    intentions.inputs = Some(Arc::new(inputs));
+    intentions.content.version += &needed.version_suffix();
+    intentions.prerequisites = Some(Arc::new(needed));
     group.add(intentions);
 
-    let names =
-        [BEFORE_INTENTIONS, LOCAL_PROVIDERS, REMOTE_PROVIDERS, INTENTIONS, AFTER_INTENTIONS];
-    let mut names = Vec::from(names.map(String::from));
+    let preparation = [BEFORE_INTENTIONS, LOCAL_PROVIDERS].into_iter().chain(SLOT_FILTERS);
+    let mut names =
+        Vec::from_iter(preparation.chain([INTENTIONS, AFTER_INTENTIONS]).map(String::from));
     let services = &handling.external_authorization;
     for position in 0..services.len().max(MIN_AUTHORIZATION_FILTERS) {
         let (name, service) = (format!("ext-authz-{}", position + 1), services.get(position));

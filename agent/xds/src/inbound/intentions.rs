@@ -20,7 +20,7 @@ use lictor_rules::Permissions;
 
 use super::{
     condition::{Condition, Step},
-    jwt,
+    jwt::TokenChecks,
     matches::{Bound, Matches},
     name_pattern::any_namespace,
     sources::Sources,
@@ -36,8 +36,13 @@ struct Access {
 }
 
 /// The filter's shadow rules match the requests that need a token.
-pub(super) fn translate(policy: &Policy, matches: Matches, group: &mut Group) -> Any {
-    let sources = Sources::of(policy, |rule| translate_rule(rule, matches, group));
+pub(super) fn translate(
+    policy: &Policy,
+    matches: Matches,
+    tokens: &TokenChecks<'_>,
+    group: &mut Group,
+) -> Any {
+    let sources = Sources::of(policy, |rule| translate_rule(rule, matches, tokens, group));
     let mut filter = for_callers(&sources, |it| &it.is_allowed).into_settings();
     if !policy.jwt_providers.is_empty() {
         filter = Rbac {
@@ -77,7 +82,12 @@ fn identity(end: StringMatcher) -> Condition {
     Identifier::Authenticated(Authenticated { principal_name: Some(end) }).into()
 }
 
-fn translate_rule(rule: &Rule, matches: Matches, group: &mut Group) -> Access {
+fn translate_rule(
+    rule: &Rule,
+    matches: Matches,
+    tokens: &TokenChecks<'_>,
+    group: &mut Group,
+) -> Access {
     let never = || Condition::Constant(false);
     let Some(http) = &rule.http else {
         return Access { is_allowed: Condition::Constant(rule.allow), needs_token: never() };
@@ -86,7 +96,6 @@ fn translate_rule(rule: &Rule, matches: Matches, group: &mut Group) -> Access {
         group.report(format!("all requests from {:?} are denied: {reason}", rule.source));
         return Access { is_allowed: never(), needs_token: never() };
     }
-    let has_token = |requirement| jwt::has_token(requirement, matches.features);
     let last_token = http.permissions.iter().rposition(|it| it.allow && it.jwt.is_some());
     let (mut steps, mut token_steps) = (Vec::new(), Vec::new());
     for (position, permission) in http.permissions.iter().enumerate() {
@@ -103,14 +112,14 @@ fn translate_rule(rule: &Rule, matches: Matches, group: &mut Group) -> Access {
             None => Step { allows: never(), blocks: certain.clone() },
         }));
         let blocks = if selects_token { requests(Bound::AtLeast) } else { never() };
-        steps.push(Step { allows: Condition::all([certain, has_token(token)]), blocks });
+        steps.push(Step { allows: Condition::all([certain, tokens.meets(token)]), blocks });
     }
     steps.push(Step { allows: Condition::Constant(http.otherwise_allow), blocks: never() });
     let is_readable = matches.is_unreadable(http).negated();
     Access {
         is_allowed: Condition::all([
             is_readable,
-            has_token(http.jwt.as_ref()),
+            tokens.meets(http.jwt.as_ref()),
             Condition::first_match(&steps),
         ]),
         needs_token: Condition::any([

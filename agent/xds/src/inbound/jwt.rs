@@ -8,7 +8,7 @@
 //! thread, and cancelling a download there crashes Envoy. So each version of the filter has its own
 //! refresh clusters, which are removed first.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use envoy_types::pb::envoy::{
     config::{
@@ -28,22 +28,23 @@ use prost::Message as _;
 
 use super::{
     condition::{Condition, any_item},
-    jwt_filter::{JwtFilter, Member},
-    scripts::token_headers,
+    jwt_filter::{FilterProvider, JwtFilter},
+    prerequisites::{Prerequisites, ProviderId},
+    scripts::{TOKENS, TOKENS_ARE_PREPARED, failure_keys, token_headers},
 };
 use crate::{
     cluster, matcher,
     message::{data, http_uri, millis, number, socket_address},
     request::Features,
-    resource::{Content, Group},
+    resource::{Content, Group, Resource},
     tls,
 };
 
 /// The metadata namespace of the verified claims.
 const CLAIMS_NAMESPACE: &str = "envoy.filters.http.jwt_authn";
 pub(crate) const KEY_CLUSTER_PREFIX: &str = "jwt-provider:";
-/// The name of a service or an upstream cannot start like this.
-const REFRESH_CLUSTER_PREFIX: &str = "#jwt-refresh:";
+/// COMPAT: the end of a key cluster's name in version 127823c5, and still in Envoy's metrics.
+const LEGACY_CLUSTER_SUFFIX: &str = ":keys";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The root certificates on Debian, Ubuntu, Alpine and in Envoy's image. Envoy has no default, and
 /// verifies nothing without a file.
@@ -52,43 +53,62 @@ const SYSTEM_ROOTS: &str = "/etc/ssl/certs/ca-certificates.crt";
 /// Adds the clusters of remote key sets to `group`.
 pub(super) fn translate_providers(
     name: &'static str,
-    providers: &[&v1::JwtProvider],
+    providers: &[(ProviderId, &v1::JwtProvider)],
+    refresh_clusters: &BTreeMap<ProviderId, String>,
     group: &mut Group,
 ) -> JwtFilter {
-    let version =
-        Content::new(providers.iter().flat_map(|it| it.encode_to_vec()).collect()).version;
-    let mut members = Vec::new();
-    for provider in providers {
-        match translate_keys(provider, &version, group) {
-            Some((keys, refreshed_keys)) => members.push(Member {
-                name: provider.name.clone(),
-                tokens: translate_provider(provider, keys),
-                refreshed_keys,
-            }),
+    let mut translated = Vec::new();
+    for &(id, provider) in providers {
+        match translate_keys(provider, refresh_clusters.get(&id).map(String::as_str), group) {
+            Some((keys, refreshed_keys)) => {
+                translated.push(translate_provider(id, provider, keys, refreshed_keys));
+            }
             None => group.report(format!(
                 "the jwt-provider {:?} accepts no token: its URI is invalid",
                 provider.name
             )),
         }
     }
-    JwtFilter { name, members }
+    JwtFilter { name, providers: translated }
 }
 
-pub(crate) fn is_refresh_cluster(name: &str) -> bool {
-    name.starts_with(REFRESH_CLUSTER_PREFIX)
+pub(crate) fn is_legacy_key_cluster(name: &str) -> bool {
+    name.starts_with(KEY_CLUSTER_PREFIX) && name.ends_with(LEGACY_CLUSTER_SUFFIX)
 }
 
-/// Holds if the request has a valid token that meets `requirement`, or if there is no requirement.
-pub(super) fn has_token(requirement: Option<&v1::JwtRequirement>, features: Features) -> Condition {
-    let Some(requirement) = requirement else { return Condition::Constant(true) };
-    Condition::any(requirement.providers.iter().map(|provider| {
-        let [_, header] = token_headers(&provider.name);
-        let [first, second] =
-            [&provider.name, &header].map(|it| has_claims(it, &provider.claims, features));
-        let is_alone =
-            Condition::from(Identifier::Header(matcher::header(&header, None))).negated();
-        Condition::all([first, Condition::any([is_alone, second])])
-    }))
+/// Translates JWT requirements into conditions on the claims that the JWT filters record.
+pub(super) struct TokenChecks<'a> {
+    ids: BTreeMap<&'a str, ProviderId>,
+    features: Features,
+}
+
+impl<'a> TokenChecks<'a> {
+    pub(super) fn new(needed: &'a Prerequisites, features: Features) -> Self {
+        Self { ids: needed.providers().map(|(id, it)| (&*it.name, id)).collect(), features }
+    }
+
+    /// Holds if the request has a valid token for `requirement`, or if there is no requirement.
+    pub(super) fn meets(&self, requirement: Option<&v1::JwtRequirement>) -> Condition {
+        let Some(requirement) = requirement else { return Condition::Constant(true) };
+        Condition::any(requirement.providers.iter().filter_map(|provider| {
+            let [first, second] = token_headers(*self.ids.get(&*provider.name)?);
+            let is_valid = |key: &str| has_claims(key, &provider.claims, self.features);
+            let is_alone =
+                Condition::from(Identifier::Header(matcher::header(&second, None))).negated();
+            // COMPAT: the draining listeners of version 127823c5 have no script, and no second version.
+            let is_legacy = has_prepared_tokens(self.features).negated();
+            Some(Condition::all([
+                is_valid(&provider.name),
+                Condition::any([has_claims(&first, &[], self.features), is_legacy]),
+                Condition::any([is_alone, is_valid(&second)]),
+            ]))
+        }))
+    }
+}
+
+fn has_prepared_tokens(features: Features) -> Condition {
+    let is_true = MatchPattern::BoolMatch(true);
+    Condition::metadata(features, TOKENS, [TOKENS_ARE_PREPARED], is_true)
 }
 
 /// Tests the token that the JWT filter has recorded under `key`.
@@ -106,34 +126,51 @@ fn has_claims(key: &str, claims: &[v1::JwtClaim], features: Features) -> Conditi
     Condition::all(claims.chain([claim_matches(&[], MatchPattern::PresentMatch(true))]))
 }
 
-fn translate_provider(provider: &v1::JwtProvider, keys: JwksSourceSpecifier) -> [JwtProvider; 2] {
-    let [first_header, second_header] = token_headers(&provider.name);
+fn translate_provider(
+    id: ProviderId,
+    provider: &v1::JwtProvider,
+    keys: JwksSourceSpecifier,
+    refreshed_keys: Option<RemoteJwks>,
+) -> FilterProvider {
+    let [first_header, second_header] = token_headers(id);
+    let [failure_key, refresh_failure_key] = failure_keys(id);
     let only = |name| vec![JwtHeader { name, value_prefix: String::new() }];
     let cache = JwtCacheConfig { jwt_cache_size: provider.cache_size, ..Default::default() };
     let first = JwtProvider {
         issuer: provider.issuer.clone(),
         audiences: provider.audiences.clone(),
         jwks_source_specifier: Some(keys),
-        from_headers: only(first_header),
+        from_headers: only(first_header.clone()),
         forward: true,
+        // COMPAT: the intentions of version 127823c5 read the claims under this name.
         payload_in_metadata: provider.name.clone(),
+        // During an edit, this shows which version of the provider has verified the token.
+        header_in_metadata: first_header,
         // Zero would select Envoy's default of a minute.
         clock_skew_seconds: provider.clock_skew_seconds.max(1),
-        jwt_cache_config: Some(cache),
+        // A cached token outlasts its key. Only local keys come with a new filter, and a new cache.
+        jwt_cache_config: refreshed_keys.is_none().then_some(cache),
         ..JwtProvider::default()
     };
     let second = JwtProvider {
         from_headers: only(second_header.clone()),
         payload_in_metadata: second_header,
+        header_in_metadata: String::new(),
         ..first.clone()
     };
-    [first, second]
+    let refreshed = refreshed_keys.map(|keys| JwtProvider {
+        jwks_source_specifier: Some(JwksSourceSpecifier::RemoteJwks(keys)),
+        failed_status_in_metadata: refresh_failure_key,
+        ..first.clone()
+    });
+    let first = JwtProvider { failed_status_in_metadata: failure_key, ..first };
+    FilterProvider { id, name: provider.name.clone(), first, second, refreshed }
 }
 
 /// Returns the source of the keys, and for remote keys also one with background downloads.
 fn translate_keys(
     provider: &v1::JwtProvider,
-    version: &str,
+    refresh_name: Option<&str>,
     group: &mut Group,
 ) -> Option<(JwksSourceSpecifier, Option<RemoteJwks>)> {
     let local = |it| Some((JwksSourceSpecifier::LocalJwks(data(it)), None));
@@ -142,15 +179,23 @@ fn translate_keys(
         Keys::KeySetFile(path) => return local(Specifier::Filename(path.clone())),
         Keys::RemoteKeySet(remote) => remote,
     };
-    let cluster_name = format!("{KEY_CLUSTER_PREFIX}{}:keys", provider.name);
-    let refresh_name = format!("{REFRESH_CLUSTER_PREFIX}{}:{version}", provider.name);
-    let plain = key_set_cluster(&cluster_name, remote)?;
-    let refresh =
-        Cluster { alt_stat_name: cluster_name.clone(), ..key_set_cluster(&refresh_name, remote)? };
-    for mut resource in [&plain, &refresh].map(cluster::resource) {
-        // The previous version of a rejected cluster would keep an issuer that is no longer trusted.
-        resource.fallbacks.push(None);
-        group.add(resource);
+    if provider.cache_size > 0 {
+        group.report_ignored(format!(
+            "CacheConfig of the jwt-provider {:?} has no effect: Envoy would accept a cached token \
+             after the removal of its remote key",
+            provider.name
+        ));
+    }
+    let refresh_name = refresh_name?;
+    let stat_name = format!("{KEY_CLUSTER_PREFIX}{}{LEGACY_CLUSTER_SUFFIX}", provider.name);
+    // A cluster never changes, because that would fail the requests that wait for its keys.
+    let server = Content::new(key_set_cluster("", remote)?.encode_to_vec()).version;
+    let cluster_name = format!("{KEY_CLUSTER_PREFIX}{}:{server}", provider.name);
+    for name in [&*cluster_name, refresh_name] {
+        let alt_stat_name = stat_name.clone();
+        let cluster = Cluster { alt_stat_name, ..key_set_cluster(name, remote)? };
+        let jwt_provider = Some(provider.name.as_str().into());
+        group.add(Resource { jwt_provider, ..cluster::resource(&cluster) });
     }
     let retry_back_off = (remote.retry_base_interval_ms > 0).then(|| BackoffStrategy {
         base_interval: millis(remote.retry_base_interval_ms),
@@ -171,7 +216,7 @@ fn translate_keys(
     // The listener must not wait for a key server.
     let background = JwksAsyncFetch { fast_listener: true, ..Default::default() };
     let on_demand = JwksSourceSpecifier::RemoteJwks(source(&cluster_name, None));
-    Some((on_demand, Some(source(&refresh_name, Some(background)))))
+    Some((on_demand, Some(source(refresh_name, Some(background)))))
 }
 
 fn key_set_cluster(name: &str, remote: &v1::RemoteKeySet) -> Option<Cluster> {

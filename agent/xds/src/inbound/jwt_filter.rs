@@ -12,7 +12,7 @@ use envoy_types::pb::{
         },
         extensions::filters::http::jwt_authn::v3::{
             JwtAuthentication, JwtProvider, JwtRequirement, JwtRequirementAndList,
-            JwtRequirementOrList, RemoteJwks, RequirementRule, jwt_provider::JwksSourceSpecifier,
+            JwtRequirementOrList, RequirementRule, jwt_provider::JwksSourceSpecifier,
             jwt_requirement::RequiresType, requirement_rule::RequirementType,
         },
     },
@@ -20,9 +20,10 @@ use envoy_types::pb::{
 };
 use prost::Message as _;
 
+use super::prerequisites::ProviderId;
 use crate::message::pack;
 
-/// The ends of the names of a member's providers in the filter.
+/// A `jwt-provider` entry becomes up to three of Envoy's providers. Each name has one of these roles.
 const ROLES: [&str; 3] = [REFRESHED, FIRST, SECOND];
 const REFRESHED: &str = "refreshed";
 const FIRST: &str = "first";
@@ -30,23 +31,25 @@ const SECOND: &str = "second";
 
 pub(crate) struct JwtFilter {
     pub(super) name: &'static str,
-    pub(super) members: Vec<Member>,
+    pub(super) providers: Vec<FilterProvider>,
 }
 
 /// One `jwt-provider` entry.
-pub(super) struct Member {
+pub(super) struct FilterProvider {
+    pub(super) id: ProviderId,
     pub(super) name: String,
+    pub(super) first: JwtProvider,
     /// Envoy records the claims of only one token for each provider, so a second token has its own.
-    pub(super) tokens: [JwtProvider; 2],
+    pub(super) second: JwtProvider,
     /// Only with background downloads does Envoy keep remote keys while their server is down.
-    pub(super) refreshed_keys: Option<RemoteJwks>,
+    pub(super) refreshed: Option<JwtProvider>,
 }
 
-/// The members to leave out, by position, each with Envoy's reason.
+/// The providers to leave out, by position, each with Envoy's reason.
 #[derive(Clone, Default)]
 pub(crate) struct Omissions {
     named: BTreeMap<usize, String>,
-    /// If a reason names no member, each one is left out in turn.
+    /// If a reason names no provider, each one is left out in turn.
     guess: Option<(usize, String)>,
 }
 
@@ -62,26 +65,26 @@ impl Omissions {
 
 impl JwtFilter {
     pub(crate) fn has_background_downloads(&self) -> bool {
-        self.members.iter().any(|it| it.refreshed_keys.is_some())
+        self.providers.iter().any(|it| it.refreshed.is_some())
     }
 
-    /// Returns `None` if there is no member.
+    /// Returns `None` if there is no provider.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
-        self.encode_members(self.members.iter().map(|it| it.providers(it.refreshed_keys.as_ref())))
+        self.encode_choices(self.providers.iter().map(|it| it.choices(it.refreshed.as_ref())))
     }
 
     /// The result has no background downloads, so Envoy can replace it at any time. Returns `None`
-    /// if no member is left.
+    /// if no provider is left.
     pub(crate) fn encode_without(&self, omitted: &Omissions) -> Option<Vec<u8>> {
-        self.encode_members(self.kept(omitted).map(|(_, member)| member.providers(None)))
+        self.encode_choices(self.kept(omitted).map(|(_, provider)| provider.choices(None)))
     }
 
     /// Returns the next omissions to try, after Envoy has rejected the filter without `omitted`.
     pub(crate) fn omit_more(&self, mut omitted: Omissions, reason: &str) -> Option<Omissions> {
         // One file's path can be the start of another's.
-        let mentions = self.kept(&omitted).filter_map(|(position, member)| {
-            let clues = member.clues().filter(|clue| reason.contains(clue));
-            Some((clues.map(|it| it.len()).max()?, position))
+        let mentions = self.kept(&omitted).filter_map(|(position, provider)| {
+            let found = provider.names_in_errors().filter(|it| reason.contains(it));
+            Some((found.map(|it| it.len()).max()?, position))
         });
         omitted.guess = match mentions.max() {
             Some((_, position)) => {
@@ -103,19 +106,20 @@ impl JwtFilter {
         omitted: &'a Omissions,
     ) -> impl Iterator<Item = (&'a str, String)> {
         omitted.reasons().map(|(position, reason)| {
-            let member = &self.members[*position];
-            let without_role = |text: String, role| text.replace(&member.key(role), &member.name);
-            (&*member.name, ROLES.into_iter().fold(reason.clone(), without_role))
+            let provider = &self.providers[*position];
+            let without_role =
+                |text: String, role| text.replace(&provider.key(role), &provider.name);
+            (&*provider.name, ROLES.into_iter().fold(reason.clone(), without_role))
         })
     }
 
-    fn kept(&self, omitted: &Omissions) -> impl Iterator<Item = (usize, &Member)> {
-        self.members.iter().enumerate().filter(|it| !omitted.contains(it.0))
+    fn kept(&self, omitted: &Omissions) -> impl Iterator<Item = (usize, &FilterProvider)> {
+        self.providers.iter().enumerate().filter(|it| !omitted.contains(it.0))
     }
 
-    fn encode_members(&self, members: impl Iterator<Item = [Choices; 2]>) -> Option<Vec<u8>> {
+    fn encode_choices(&self, all: impl Iterator<Item = [Choices; 2]>) -> Option<Vec<u8>> {
         let (mut encoded, mut requirements) = (Vec::new(), Vec::new());
-        for choices in members.flatten() {
+        for choices in all.flatten() {
             let names = choices.iter().map(|it| RequiresType::ProviderName(it.0.clone()));
             let any = names.chain([RequiresType::AllowMissingOrFailed(Empty {})]).map(requirement);
             let any = JwtRequirementOrList { requirements: any.collect() };
@@ -143,29 +147,23 @@ impl JwtFilter {
 /// The providers that may verify one token, with their names in the filter.
 type Choices = Vec<(String, JwtProvider)>;
 
-impl Member {
+impl FilterProvider {
     /// The removal of the refresh cluster also fails the requests that wait for the first keys.
     /// They continue with the provider that downloads on demand.
-    fn providers(&self, refreshed_keys: Option<&RemoteJwks>) -> [Choices; 2] {
-        let [first, second] = self.tokens.clone();
-        let refreshed = refreshed_keys.map(|keys| {
-            let jwks_source_specifier = Some(JwksSourceSpecifier::RemoteJwks(keys.clone()));
-            let provider = JwtProvider { jwks_source_specifier, ..first.clone() };
-            (self.key(REFRESHED), provider)
-        });
+    fn choices(&self, refreshed: Option<&JwtProvider>) -> [Choices; 2] {
+        let refreshed = refreshed.map(|it| (self.key(REFRESHED), it.clone()));
         [
-            refreshed.into_iter().chain([(self.key(FIRST), first)]).collect(),
-            vec![(self.key(SECOND), second)],
+            refreshed.into_iter().chain([(self.key(FIRST), self.first.clone())]).collect(),
+            vec![(self.key(SECOND), self.second.clone())],
         ]
     }
 
     fn key(&self, role: &str) -> String {
-        format!("{}/{role}", self.name)
+        format!("{}/{role}/{}", self.name, self.id)
     }
 
-    /// Returns the texts by which Envoy's errors refer to this member.
-    fn clues(&self) -> impl Iterator<Item = String> {
-        let path = match &self.tokens[0].jwks_source_specifier {
+    fn names_in_errors(&self) -> impl Iterator<Item = String> {
+        let path = match &self.first.jwks_source_specifier {
             Some(JwksSourceSpecifier::LocalJwks(source)) => match &source.specifier {
                 Some(Specifier::Filename(path)) => Some(path.clone()),
                 _ => None,

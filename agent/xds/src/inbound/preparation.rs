@@ -1,47 +1,46 @@
-//! The filters that prepare the [`Inputs`] of the intentions, and clean up after them.
+//! The filters that provide the [`Prerequisites`] of the intentions, and clean up after them.
 
 use std::sync::Arc;
 
 use lictor_api::mesh::v1::jwt_provider::Keys;
 
-use super::{filter_resource, inputs::Inputs, jwt, jwt_filter::JwtFilter, scripts};
-use crate::resource::{Content, Group, Resource, Resources};
+use super::{
+    filter_resource, jwt,
+    jwt_filter::JwtFilter,
+    key_slots::{KeySlots, SLOT_FILTERS},
+    prerequisites::Prerequisites,
+    scripts,
+};
+use crate::resource::{Content, Group, Resource};
 
 pub(super) const BEFORE_INTENTIONS: &str = "before-intentions";
-/// COMPAT: Envoy drops the dots from its metrics, which keep the name `jwt-providers`. A resource of
-/// that name would reach the draining listeners of version 127823c5, which lack the scripts.
-pub(super) const LOCAL_PROVIDERS: &str = "jwt-providers.";
-pub(crate) const REMOTE_PROVIDERS: &str = "jwt-providers..";
+/// COMPAT: Envoy drops the dot from its metrics, which keep the name `jwt-providers`. Without the
+/// dot, the filter would reach the draining listeners of version 127823c5, which lack the scripts.
+pub(crate) const LOCAL_PROVIDERS: &str = "jwt-providers.";
 pub(crate) const AFTER_INTENTIONS: &str = "after-intentions";
 
-pub(super) fn translate(inputs: &Inputs, group: &mut Group) {
-    let [before, after] = scripts::translate(inputs);
+pub(crate) fn translate(needed: &Prerequisites, slots: &KeySlots, report_ticket: &str) -> Group {
+    let mut group = Group::default();
+    let [before, after] = scripts::translate(needed, report_ticket);
     for (name, script) in [(BEFORE_INTENTIONS, before), (AFTER_INTENTIONS, after)] {
         group.add(filter_resource::new(name, script.is_none(), script));
     }
-    // A new version of a filter loses its downloaded keys, so the files have a filter of their own.
-    let (remote, local): (Vec<_>, Vec<_>) =
-        inputs.providers().partition(|it| matches!(it.keys, Some(Keys::RemoteKeySet(_))));
-    for (name, providers) in [(LOCAL_PROVIDERS, local), (REMOTE_PROVIDERS, remote)] {
-        let reads_files = providers.iter().any(|it| matches!(it.keys, Some(Keys::KeySetFile(_))));
-        let filter = jwt::translate_providers(name, &providers, group);
-        group.add(Resource { reads_files, ..jwt_resource(filter) });
+    for name in SLOT_FILTERS.into_iter().chain([LOCAL_PROVIDERS]) {
+        let filter_of = |id| slots.filter_of(id).unwrap_or(LOCAL_PROVIDERS);
+        let providers = Vec::from_iter(needed.providers().filter(|it| filter_of(it.0) == name));
+        let reads_files = providers.iter().any(|it| matches!(it.1.keys, Some(Keys::KeySetFile(_))));
+        let refresh_clusters = slots.refresh_clusters(providers.iter().map(|it| it.0));
+        let filter = jwt::translate_providers(name, &providers, &refresh_clusters, &mut group);
+        let mut resource = Resource { reads_files, ..jwt_resource(filter) };
+        resource.content.version.extend(refresh_clusters.values().flat_map(|it| ["/", it]));
+        group.add(resource);
     }
+    group
 }
 
-/// Replaces the filters and clusters of the inputs `old` with those of `new`.
-pub(crate) fn replace(resources: &mut Resources, old: &Inputs, new: &Inputs) {
-    let [old, new] = [old, new].map(|inputs| {
-        let mut group = Group::default();
-        translate(inputs, &mut group);
-        group.resources
-    });
-    for resource in old {
-        resources.by_kind[resource.kind as usize].remove(&resource.name);
-    }
-    for resource in new {
-        resources.by_kind[resource.kind as usize].insert(resource.name.clone(), resource);
-    }
+/// COMPAT: the draining listeners of version 127823c5 keep their providers. This filter revokes them.
+pub(crate) fn without_legacy_providers() -> Resource {
+    filter_resource::new(LOCAL_PROVIDERS.trim_end_matches('.'), true, None)
 }
 
 fn jwt_resource(filter: JwtFilter) -> Resource {

@@ -2,7 +2,7 @@
 -- luacheck: std luajit, globals Prepare Finish
 
 ---@alias Location {header: string?, parameter: string?, cookie: string?, prefix: string, forward: boolean}
----@alias Provider {name: string, slots: string[], claims_header: string, pads: boolean, locations: Location[]}
+---@alias Provider {headers: string[], claims_header: string, pads: boolean, locations: Location[]}
 
 local MAX_VALUES = 4 -- as in scripts.rs
 local MAX_TOKENS = 4
@@ -78,7 +78,7 @@ local function distinct_tokens(headers, provider)
       seen[token], distinct[#distinct + 1] = true, token
     end
   end
-  return #distinct <= #provider.slots and distinct or {}
+  return #distinct <= #provider.headers and distinct or {}
 end
 
 local function remove_parameter(headers, name)
@@ -128,9 +128,12 @@ function Prepare(providers, slot_prefix, namespace)
         request:streamInfo():dynamicMetadata():set(namespace, name, record)
       end
     end
+    if #providers > 0 then
+      request:streamInfo():dynamicMetadata():set("lictor.tokens", "prepared", true) -- as in scripts.rs
+    end
     for _, provider in ipairs(providers) do
       for slot, token in ipairs(distinct_tokens(headers, provider)) do
-        headers:add(provider.slots[slot], token)
+        headers:add(provider.headers[slot], token)
       end
     end
   end
@@ -143,11 +146,11 @@ function Finish(providers)
     local needs_token = (metadata:get("envoy.filters.http.rbac") or {}).shadow_engine_result == "allowed"
     local verified, claims = needs_token and metadata:get("envoy.filters.http.jwt_authn") or {}, {}
     for _, provider in ipairs(providers) do
-      local token = verified[provider.name] and headers:get(provider.slots[1])
-      if headers:get(provider.slots[2]) and not verified[provider.slots[2]] then
+      local token = verified[provider.headers[1]] and headers:get(provider.headers[1])
+      if headers:get(provider.headers[2]) and not verified[provider.headers[2]] then
         token = nil
       end
-      for _, name in ipairs(provider.slots) do
+      for _, name in ipairs(provider.headers) do
         headers:remove(name)
       end
       for _, location in ipairs(token and provider.locations or {}) do

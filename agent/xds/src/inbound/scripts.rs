@@ -11,22 +11,33 @@ use envoy_types::pb::{
 };
 use lictor_api::mesh::v1::{self, jwt_location::Location};
 use lictor_mesh::proxy::Policy;
-use lictor_rules::stable_hash;
 
-use super::inputs::Inputs;
-use crate::message::{data, pack};
+use super::prerequisites::{Prerequisites, ProviderId};
+use crate::{
+    message::{data, pack},
+    request::KeyReport,
+};
 
 /// The metadata namespace with a record for each repeated header. Its list `all` has the values and
 /// their joined text, or `true` for text outside ASCII. `value0` to `value4` have the same, if they fit.
 pub(super) const REPEATED_HEADERS: &str = "lictor.repeated_headers";
 pub(super) const MAX_VALUES: usize = 4;
+/// The metadata namespace and key that show that the script has looked for tokens.
+pub(super) const TOKENS: &str = "lictor.tokens";
+pub(super) const TOKENS_ARE_PREPARED: &str = "prepared";
 const TOKEN_HEADER_PREFIX: &str = "x-lictor-jwt-";
 const LIBRARY: &str = include_str!("scripts.lua");
+const KEY_REPORTS: &str = include_str!("key_reports.lua");
 
-/// Returns the headers that pass a provider's first and second token to the JWT filter.
-pub(super) fn token_headers(provider: &str) -> [String; 2] {
-    let hash = stable_hash(provider.as_bytes(), 0);
-    [1, 2].map(|slot| format!("{TOKEN_HEADER_PREFIX}{hash:016x}-{slot}"))
+/// Returns the headers that pass a provider's first and second token to the JWT filter. The filter
+/// records each valid token under its header's name.
+pub(super) fn token_headers(id: ProviderId) -> [String; 2] {
+    [1, 2].map(|slot| format!("{TOKEN_HEADER_PREFIX}{id}-{slot}"))
+}
+
+/// Returns the metadata keys for the errors with a provider's keys and with its refreshed keys.
+pub(super) fn failure_keys(id: ProviderId) -> [String; 2] {
+    ["failure", "refresh-failure"].map(|suffix| format!("{TOKEN_HEADER_PREFIX}{id}-{suffix}"))
 }
 
 /// Returns whether the condition compares a header that a request can have several times.
@@ -40,25 +51,31 @@ pub(super) fn compares_headers(policy: &Policy) -> bool {
 }
 
 /// Returns the filters that run before and after the intentions.
-pub(super) fn translate(inputs: &Inputs) -> [Option<Any>; 2] {
-    let providers = table(inputs.providers().map(provider));
-    let script = |handler: String| {
-        let source = format!("{LIBRARY}\nenvoy_on_request = {handler}\n");
+pub(super) fn translate(needed: &Prerequisites, report_ticket: &str) -> [Option<Any>; 2] {
+    let providers = table(needed.providers().map(|(id, it)| provider(id, it)));
+    let script = |handlers: String| {
+        let source = format!("{LIBRARY}\nlocal providers = {providers}\n{handlers}\n");
         pack(Lua {
             default_source_code: Some(data(Specifier::InlineString(source))),
             ..Lua::default()
         })
     };
-    [
-        (!inputs.is_empty()).then(|| {
-            let (slots, namespace) = (quote(TOKEN_HEADER_PREFIX), quote(REPEATED_HEADERS));
-            script(format!("Prepare({providers}, {slots}, {namespace})"))
-        }),
-        inputs.providers().next().map(|_| script(format!("Finish({providers})"))),
-    ]
+    let has_providers = needed.providers().next().is_some();
+    let before = needed.needs_script.then(|| {
+        let [slots, namespace] = [TOKEN_HEADER_PREFIX, REPEATED_HEADERS].map(quote);
+        let mut handlers = format!("envoy_on_request = Prepare(providers, {slots}, {namespace})");
+        if has_providers && !report_ticket.is_empty() {
+            let arguments =
+                [KeyReport::PATH, KeyReport::HEADER, report_ticket].map(quote).join(", ");
+            handlers +=
+                &format!("\n{KEY_REPORTS}\nenvoy_on_response = ReportKeys(providers, {arguments})");
+        }
+        script(handlers)
+    });
+    [before, has_providers.then(|| script("envoy_on_request = Finish(providers)".to_owned()))]
 }
 
-fn provider(provider: &v1::JwtProvider) -> String {
+fn provider(id: ProviderId, provider: &v1::JwtProvider) -> String {
     let defaults = [
         (Location::Header("authorization".into()), "Bearer "),
         (Location::QueryParameter("access_token".into()), ""),
@@ -79,9 +96,9 @@ fn provider(provider: &v1::JwtProvider) -> String {
         Some(format!("{{{kind} = {}, prefix = {prefix}, forward = {}}}", quote(&name), it.forward))
     });
     format!(
-        "{{name = {}, slots = {}, claims_header = {}, pads = {}, locations = {}}}",
-        quote(&provider.name),
-        table(token_headers(&provider.name).iter().map(|it| quote(it))),
+        "{{id = '{id}', headers = {}, failures = {}, claims_header = {}, pads = {}, locations = {}}}",
+        table(token_headers(id).iter().map(|it| quote(it))),
+        table(failure_keys(id).iter().map(|it| quote(it))),
         quote(&provider.payload_header.to_ascii_lowercase()),
         provider.pad_payload_header,
         table(locations)

@@ -11,7 +11,7 @@ use std::{
 
 use super::{listeners::is_version_of_consul, rejection::Rejected};
 use crate::{
-    inbound::jwt_filter::Omissions,
+    inbound::{jwt::is_legacy_key_cluster, jwt_filter::Omissions},
     recording::original_version,
     request::Request,
     resource::{Content, Kind, Problem, Resource},
@@ -46,8 +46,8 @@ pub(super) struct Item {
     pub(super) resource: Arc<Resource>,
     /// 0 selects the resource's own content, and 1 its first fallback.
     choice: usize,
-    /// Another form of a JWT filter, which replaces the content of `choice`.
-    substitute: Option<Content>,
+    /// A JWT filter without some providers or downloads. It replaces the content of `choice`.
+    reduced_filter: Option<Content>,
     /// Whether Envoy may have seen these bytes last, but must apply them again.
     pub(super) may_repeat: bool,
 }
@@ -61,7 +61,7 @@ impl Batch {
 impl Item {
     pub(super) fn content(&self) -> Option<&Content> {
         match self.choice.checked_sub(1) {
-            _ if self.substitute.is_some() => self.substitute.as_ref(),
+            _ if self.reduced_filter.is_some() => self.reduced_filter.as_ref(),
             None => Some(&self.resource.content),
             Some(position) => self.resource.fallbacks.get(position)?.as_ref(),
         }
@@ -75,6 +75,10 @@ impl Channel {
 
     pub(super) fn is_requested(&self) -> bool {
         self.is_requested
+    }
+
+    pub(super) fn is_subscribed(&self, name: &str) -> bool {
+        self.subscribed.contains(name)
     }
 
     pub(super) fn awaits_acknowledgement(&self) -> bool {
@@ -95,11 +99,24 @@ impl Channel {
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = &Problem> {
-        self.rejected.values().flat_map(Rejected::problems)
+        // Both clusters of a JWT provider have the same problem.
+        let mut seen = BTreeSet::new();
+        self.rejected
+            .values()
+            .flat_map(Rejected::problems)
+            .filter(move |&it| seen.insert(&it.message))
     }
 
-    pub(super) fn is_removing(&self, name: &String) -> bool {
-        self.in_flight.as_ref().is_some_and(|(_, batch)| batch.removed.contains(name))
+    /// Returns the names with `prefix` that Envoy has once it accepts the last response.
+    pub(super) fn expected_names<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a String> {
+        let sent = self.in_flight.as_ref().map(|(_, batch)| batch);
+        let added = sent.into_iter().flat_map(|it| &it.items).map(|it| &it.resource.name);
+        self.names_with_prefix(prefix)
+            .filter(move |name| sent.is_none_or(|it| !it.removed.contains(name)))
+            .chain(added.filter(move |name| name.starts_with(prefix)))
     }
 
     pub(super) fn names_with_prefix<'a>(
@@ -129,12 +146,12 @@ impl Channel {
         }
         let is_first = !std::mem::replace(&mut self.is_requested, true);
         if kind.is_wildcard() {
-            // Consul's clusters stay, because the requests on draining connections still use them.
-            let is_tracked = |version: &str| {
-                is_first && !(kind == Kind::Cluster && is_version_of_consul(version))
+            // These clusters stay, because the requests on draining connections still use them.
+            let is_tracked = |(name, version): &(String, String)| {
+                let stays = is_version_of_consul(version) || is_legacy_key_cluster(name);
+                is_first && !(kind == Kind::Cluster && stays)
             };
-            self.versions
-                .extend(request.initial_versions.into_iter().filter(|(_, it)| is_tracked(it)));
+            self.versions.extend(request.initial_versions.into_iter().filter(is_tracked));
             return;
         }
         if is_first && kind == Kind::HttpFilter {
@@ -198,11 +215,11 @@ impl Channel {
                     .earlier_versions
                     .get(name)
                     .is_some_and(|it| original_version(it) != resource.content.version);
-            let substitute = match rejected {
+            let reduced_filter = match rejected {
                 Some(rejected) => rejected.reduced_filter().cloned(),
                 None => may_repeat.then(|| without_background_downloads(resource)).flatten(),
             };
-            let item = Item { resource: resource.clone(), choice, substitute, may_repeat };
+            let item = Item { resource: resource.clone(), choice, reduced_filter, may_repeat };
             match item.content() {
                 Some(content) if version != Some(&content.version) => batch.items.push(item),
                 None if choice <= resource.fallbacks.len() && version.is_some() => {

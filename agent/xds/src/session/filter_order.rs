@@ -2,28 +2,39 @@
 //!
 //! Envoy serves requests while it applies the filters of one response, in any order.
 //!
-//! INVARIANT: the other filters prepare all inputs of the intentions that Envoy has. If a provider
-//! replaces another, Envoy has both until it has the new intentions.
+//! INVARIANT: the other filters provide all prerequisites of the intentions that Envoy has. If a
+//! provider replaces another, Envoy has both until it has the new intentions. Only an expired wait
+//! breaks this rule, and the tokens of the new provider are then denied until it is ready.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::channel::{Batch, Channel};
 use crate::{
     inbound::{
         filters::INTENTIONS,
-        inputs::Inputs,
-        jwt::is_refresh_cluster,
-        preparation::{self, AFTER_INTENTIONS, REMOTE_PROVIDERS},
+        key_slots::{KeySlots, SLOT_FILTERS, refresh_cluster_prefix},
+        preparation::{self, AFTER_INTENTIONS},
+        prerequisites::Prerequisites,
     },
-    resource::{Kind, Resources},
+    resource::{Group, Kind, Problem, Resource, Resources},
 };
 
 #[derive(Default)]
 pub(super) struct FilterOrder {
-    /// The inputs of the intentions that Envoy got last. `None` if it has no intentions.
-    applied: Option<Inputs>,
-    /// The inputs that the resources prepare, if they are more than the new intentions need.
-    extended: Option<Inputs>,
+    /// The prerequisites of the intentions that Envoy got last. `None` if it has no intentions.
+    applied: Option<Arc<Prerequisites>>,
+    /// The prerequisites that `preparation` provides. `None` if it is outdated.
+    prepared: Option<Arc<Prerequisites>>,
+    preparation: Group,
+    slots: KeySlots,
+    report_ticket: String,
+    /// The intentions that wait for their prerequisites.
+    pending: Option<Arc<Resource>>,
+    /// The intentions that follow `pending`. Frequent edits would otherwise let no change finish.
+    queued: Option<Arc<Resource>>,
+    /// Whether `pending` has waited too long for clusters. It may deny a caller or revoke a key.
+    is_overdue: bool,
+    has_retired_provider: bool,
 }
 
 /// A filter needs those of the earlier stages.
@@ -45,69 +56,136 @@ impl Stage {
 }
 
 impl FilterOrder {
-    /// Continues with the filters that Envoy has from an earlier stream.
-    pub(super) fn resume(&mut self, versions: &BTreeMap<String, String>) {
-        self.applied = versions.get(INTENTIONS).map(|it| Inputs::from_version(it));
+    pub(super) fn new(seed: u32) -> Self {
+        Self { slots: KeySlots::new(seed), ..Self::default() }
+    }
+
+    /// Continues with the resources that Envoy has from an earlier stream.
+    pub(super) fn resume(&mut self, kind: Kind, versions: &BTreeMap<String, String>) {
+        match kind {
+            Kind::Cluster => self.slots.resume_clusters(versions.keys()),
+            Kind::HttpFilter => {
+                let version = versions.get(INTENTIONS);
+                self.applied = version.map(|it| Arc::new(Prerequisites::from_version(it)));
+                self.slots.resume_filters(versions);
+            }
+            _ => return,
+        }
+        self.prepared = None;
+    }
+
+    pub(super) fn set_report_ticket(&mut self, ticket: &str) {
+        (self.report_ticket, self.prepared) = (ticket.to_owned(), None);
     }
 
     pub(super) fn record_sent(&mut self, batch: &Batch) {
-        if let Some(inputs) = batch.items.iter().find_map(|it| it.resource.inputs.as_deref()) {
-            self.applied = Some(inputs.clone());
+        if let Some(sent) = batch.items.iter().find_map(|it| it.resource.prerequisites.clone()) {
+            self.applied = Some(sent);
         }
     }
 
+    pub(super) fn awaits_clusters(&self) -> bool {
+        self.pending.is_some() && !self.is_overdue
+    }
+
+    pub(super) fn expire_wait(&mut self) {
+        self.is_overdue = self.pending.is_some();
+    }
+
+    pub(super) fn problems(&self) -> &[Problem] {
+        &self.preparation.problems
+    }
+
     /// Like [`Self::update`], for resources that come straight from the translation.
-    pub(super) fn adapt(&mut self, resources: &mut Resources) {
-        self.extended = None;
+    pub(super) fn add_preparation(&mut self, resources: &mut Resources, filters: &Channel) {
+        self.queued = None;
+        if resources.prerequisites().is_none() {
+            (self.prepared, self.preparation, self.pending) = (None, Group::default(), None);
+        }
+        if let Some(pending) = self.pending.clone().filter(|_| filters.is_subscribed(INTENTIONS))
+            && let Some(newest) = resources.of(Kind::HttpFilter).get(INTENTIONS)
+            && newest.prerequisites != pending.prerequisites
+            && self.must_wait(newest)
+        {
+            self.queued = Some(newest.clone());
+            resources.insert(&[pending]);
+        }
+        resources.insert(&self.preparation.resources);
         self.update(resources);
+    }
+
+    fn must_wait(&self, intentions: &Resource) -> bool {
+        let both = self.applied.as_ref().zip(intentions.prerequisites.as_ref());
+        both.is_some_and(|(applied, wanted)| !applied.includes(wanted))
     }
 
     /// Makes `resources` keep the invariant. Returns whether they have changed.
     pub(super) fn update(&mut self, resources: &mut Resources) -> bool {
-        let (Some(applied), Some(wanted)) = (&mut self.applied, resources.inputs().cloned()) else {
-            return false;
-        };
-        // A provider that stays for a moment must not get back keys that an edit has removed.
-        applied.update_settings(&wanted);
-        let is_swap = !applied.includes(&wanted) && !wanted.includes(applied);
-        let extended = is_swap.then(|| applied.union(&wanted));
-        if extended == self.extended {
+        let is_sent = self.pending.as_ref().is_none_or(|it| !self.must_wait(it));
+        let next = self.queued.take_if(|_| is_sent);
+        resources.insert(next.as_slice());
+        let intentions = resources.of(Kind::HttpFilter).get(INTENTIONS);
+        self.pending = intentions.filter(|it| self.must_wait(it)).cloned();
+        self.is_overdue &= self.pending.is_some();
+        self.update_preparation(resources) || next.is_some()
+    }
+
+    fn update_preparation(&mut self, resources: &mut Resources) -> bool {
+        let Some(wanted) = resources.prerequisites() else { return false };
+        let retiring = self.applied.as_ref().filter(|it| !wanted.includes(it));
+        self.has_retired_provider |= retiring.is_some();
+        let needed = retiring.map_or_else(|| wanted.clone(), |it| Arc::new(it.union(wanted)));
+        // Until Envoy names its filters, any slot of the earlier stream may be in use.
+        if self.applied.is_some() {
+            self.slots.free_unused(&needed);
+        }
+        if self.prepared.as_ref() == Some(&needed) {
             return false;
         }
-        let earlier = std::mem::replace(&mut self.extended, extended);
-        let [old, new] = [&earlier, &self.extended].map(|it| it.as_ref().unwrap_or(&wanted));
-        preparation::replace(resources, old, new);
+        self.slots.assign(&needed);
+        resources.remove(&self.preparation.resources);
+        self.preparation = preparation::translate(&needed, &self.slots, &self.report_ticket);
+        if self.has_retired_provider {
+            self.preparation.add(preparation::without_legacy_providers());
+        }
+        resources.insert(&self.preparation.resources);
+        self.prepared = Some(needed);
         true
     }
 
     pub(super) fn reduce(&self, resources: &Resources, clusters: &Channel, batch: &mut Batch) {
-        self.keep_next_stage(resources, batch);
-        let Some(position) = batch.items.iter().position(|it| it.resource.name == REMOTE_PROVIDERS)
-        else {
-            return;
+        let is_remote = |filter: &Resource| SLOT_FILTERS.contains(&&*filter.name);
+        let is_ready = |filter: &Resource| {
+            let (prefix, wanted) =
+                (refresh_cluster_prefix(&filter.name), resources.of(Kind::Cluster));
+            let mut new = wanted.keys().filter(|it| it.starts_with(&prefix));
+            // Envoy names no clusters while one is warming. It removes a cluster before it reads the
+            // next response.
+            !is_remote(filter)
+                || clusters.is_requested()
+                    && clusters.expected_names(&prefix).all(|it| wanted.contains_key(it))
+                    && (self.is_overdue || new.all(|it| clusters.has_answer_for(it)))
         };
-        if has_outdated_refresh_clusters(resources, clusters) {
-            batch.items.remove(position);
-        } else if batch.items[position].resource.jwt_filter.is_some() {
-            // The rejection of another filter would make Envoy replace this one again.
+        let delays_others =
+            |filter: &Resource| self.awaits_clusters() && filter.jwt_filter.is_some();
+        batch.items.retain(|it| delays_others(&it.resource) || is_ready(&it.resource));
+        self.keep_next_stage(batch);
+        batch.items.retain(|it| is_ready(&it.resource));
+        // The rejection of another filter would make Envoy replace this one again.
+        let has_downloads = |filter: &Resource| is_remote(filter) && filter.jwt_filter.is_some();
+        if let Some(position) = batch.items.iter().position(|it| has_downloads(&it.resource)) {
             batch.items = vec![batch.items.swap_remove(position)];
         }
     }
 
-    /// The intentions follow their new inputs, and precede all other changes.
-    fn keep_next_stage(&self, resources: &Resources, batch: &mut Batch) {
-        let (Some(applied), Some(wanted)) = (&self.applied, resources.inputs()) else { return };
+    /// The intentions follow their new prerequisites, and precede all other changes.
+    fn keep_next_stage(&self, batch: &mut Batch) {
         let stages = batch.items.iter().map(|item| Stage::of(&item.resource.name));
-        let next = if applied.includes(wanted) { stages.max() } else { stages.min() };
+        let next = match (&self.applied, &self.pending) {
+            (None, _) => return,
+            (_, None) => stages.max(),
+            (_, Some(_)) => stages.min(),
+        };
         batch.items.retain(|item| Some(Stage::of(&item.resource.name)) == next);
     }
-}
-
-fn has_outdated_refresh_clusters(resources: &Resources, channel: &Channel) -> bool {
-    let clusters = channel.changes(Kind::Cluster, resources.of(Kind::Cluster));
-    let added = clusters.items.iter().map(|it| &it.resource.name);
-    // Envoy removes a cluster before it reads the next response.
-    let kept =
-        clusters.removed.iter().filter(|it| is_refresh_cluster(it) && !channel.is_removing(it));
-    added.chain(kept).any(|name| is_refresh_cluster(name))
 }

@@ -1,4 +1,4 @@
-//! Delays the removal of a JWT provider's cluster for one interval between retries.
+//! Delays the removal of a JWT provider's cluster for one interval between ticks.
 //!
 //! A request keeps the filters that it started with, and may still wait for that provider's keys.
 
@@ -12,7 +12,7 @@ use crate::{
 
 #[derive(Default)]
 pub(super) struct UnusedKeyClusters {
-    at_last_retry: BTreeSet<String>,
+    at_last_tick: BTreeSet<String>,
     expired: BTreeSet<String>,
 }
 
@@ -24,13 +24,13 @@ impl UnusedKeyClusters {
         clusters.names_with_prefix(KEY_CLUSTER_PREFIX).filter(|it| is_unused(it, resources))
     }
 
-    pub(super) fn record_retry(&mut self, unused: BTreeSet<String>) {
-        self.expired = &unused & &self.at_last_retry;
-        self.at_last_retry = unused;
+    pub(super) fn record_tick(&mut self, unused: BTreeSet<String>) {
+        self.expired = &unused & &self.at_last_tick;
+        self.at_last_tick = unused;
     }
 
     pub(super) fn forget_used(&mut self, resources: &Resources) {
-        for names in [&mut self.at_last_retry, &mut self.expired] {
+        for names in [&mut self.at_last_tick, &mut self.expired] {
             names.retain(|it| is_unused(it, resources));
         }
     }

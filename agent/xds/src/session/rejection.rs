@@ -39,7 +39,7 @@ impl Rejected {
             next_choice: 0,
             reduced: None,
             omitted: Omissions::default(),
-            problem: describe(resource, resource.kind.noun(), &resource.name, reason),
+            problem: describe(resource, resource.jwt_provider.as_deref(), reason),
             provider_problems: BTreeMap::new(),
         }
     }
@@ -78,8 +78,7 @@ impl Rejected {
         let Some(filter) = &resource.jwt_filter else { return };
         for (name, reason) in filter.rejections(&self.omitted) {
             let problem = earlier.remove(name);
-            let problem =
-                problem.unwrap_or_else(|| describe(resource, "jwt-provider", name, &reason));
+            let problem = problem.unwrap_or_else(|| describe(resource, Some(name), &reason));
             self.provider_problems.insert(name.to_owned(), problem);
         }
     }
@@ -89,9 +88,11 @@ fn without_dump(reason: &str) -> &str {
     reason.find(VALIDATION_MARKER).map_or(reason, |start| &reason[start..])
 }
 
-fn describe(resource: &Resource, noun: &str, name: &str, reason: &str) -> Problem {
+fn describe(resource: &Resource, jwt_provider: Option<&str>, reason: &str) -> Problem {
+    let (noun, name) =
+        jwt_provider.map_or((resource.kind.noun(), &*resource.name), |it| ("jwt-provider", it));
     // Envoy starts with the name of the listener or cluster.
-    let named = reason.split_once(&format!("(s) {name}: "));
+    let named = reason.split_once(&format!("(s) {}: ", resource.name));
     let reason = prefix(named.map_or(reason, |(_, rest)| rest).trim(), MAX_REPORTED_TEXT_BYTES);
     let reason = reason.replace(char::is_control, " ");
     Problem {

@@ -8,16 +8,19 @@ use crate::{
     request::Rejection,
 };
 
+mod provider_sequences;
 mod providers;
 
 const PUBLIC_LISTENER: &str = "public_listener:127.0.0.1:21000";
 const ALL_FILTERS: &str = "HttpFilter after-intentions before-intentions ext-authz-1 ext-authz-2 \
-                           intentions jwt-providers. jwt-providers..";
+                           intentions jwt-providers. jwt-remote-1 jwt-remote-2 jwt-remote-3 \
+                           jwt-remote-4 jwt-remote-5 jwt-remote-6 jwt-remote-7 jwt-remote-8";
 
 /// Subscribes and acknowledges as Envoy does.
 #[derive(Default)]
 struct Envoy {
     session: Session,
+    streams: u32,
     /// The versions of the accepted clusters and listeners.
     held: BTreeMap<(usize, String), String>,
     /// Envoy rejects each response that has one of these versions.
@@ -43,13 +46,23 @@ impl Envoy {
     }
 
     fn reconnect(&mut self, resources: Resources) {
-        self.session = Session::default();
+        self.open_stream(resources);
+        self.resume(Kind::Listener);
+        self.resume(Kind::Cluster);
+    }
+
+    fn open_stream(&mut self, resources: Resources) {
+        self.streams += 1;
+        self.session = Session::new(self.streams << 16);
         self.session.set_resources(resources);
-        for kind in [Kind::Listener, Kind::Cluster] {
-            let held = self.held.iter().filter(|((it, _), _)| *it == kind as usize);
-            let initial_versions = held.map(|((_, name), it)| (name.clone(), it.clone())).collect();
-            self.session.receive(Request { initial_versions, ..request(kind) }).unwrap();
-        }
+    }
+
+    fn resume(&mut self, kind: Kind) {
+        let held = self.held.iter().filter(|((it, _), _)| *it == kind as usize);
+        let initial_versions =
+            BTreeMap::from_iter(held.map(|((_, name), it)| (name.clone(), it.clone())));
+        let subscribe = initial_versions.keys().filter(|_| !kind.is_wildcard()).cloned().collect();
+        self.session.receive(Request { subscribe, initial_versions, ..request(kind) }).unwrap();
     }
 
     fn next(&mut self) -> Option<(Kind, DeltaDiscoveryResponse)> {
@@ -211,10 +224,10 @@ fn rejected_listener_blocks_no_other_and_is_retried() {
     );
     assert_eq!(envoy.problems(), ["Envoy rejected the listener \"taken\": bad KEY"]);
     assert_eq!(envoy.session.problems().next().unwrap().upstream.as_deref(), Some("api"));
-    envoy.session.retry();
+    envoy.session.tick();
     assert_eq!(envoy.settle(), ["Listener taken"]);
     envoy.invalid.clear();
-    envoy.session.retry();
+    envoy.session.tick();
     envoy.settle();
     assert!(is_open(&envoy, "taken") && envoy.problems().is_empty());
 }
@@ -230,7 +243,7 @@ fn rejected_intentions_are_replaced_with_a_denial() {
     envoy.invalid.push(version(&changed));
     envoy.change(translate(&changed, &[]));
     assert_eq!(envoy.version_of(Kind::HttpFilter, "intentions"), Some(&version(&denying)));
-    envoy.session.retry();
+    envoy.session.tick();
     assert_eq!(envoy.settle(), ["HttpFilter intentions"; 2], "the retry, and the denial again");
     assert_eq!(envoy.problems().len(), 1);
     assert_eq!(envoy.change(translate(&config(), &[]))[0], "HttpFilter intentions");
