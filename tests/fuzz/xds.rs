@@ -1,7 +1,7 @@
 //! Fuzz target for the inputs of the xDS server: Envoy's requests and a user's tracing settings.
 
 use lictor_mesh::proxy::{Policy, ProxyConfig, ProxyUpstreams, RequestHandling, TrustBundle};
-use lictor_xds::{Greeting, Kind, Request, Session, Translator};
+use lictor_xds::{Greeting, KeyReport, Kind, Request, Session, Translator};
 use prost::Message as _;
 
 /// Checks that any tracing settings give at most one problem, and that the responses to any request
@@ -46,4 +46,22 @@ pub(crate) fn check_tracing_and_requests(input: &[u8]) {
         session.receive(request).expect("the input is smaller than the limit");
         assert!(std::iter::from_fn(|| session.next_response()).nth(Kind::ALL.len()).is_none());
     }
+}
+
+/// Checks that Envoy's names and versions cause no response by themselves, and that an accepted key
+/// report starts with its ticket.
+pub(crate) fn check_versions_and_key_reports(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    if let Some((ticket, _)) = KeyReport::parse(&text) {
+        assert!(matches!(Vec::from_iter(text.split(' '))[..], [first, _, _] if first == ticket));
+    }
+    let mut session = Session::default();
+    for kind in Kind::ALL {
+        let initial_versions =
+            ["intentions", &text].map(|it| (it.to_owned(), text.to_string())).into();
+        let request =
+            Request { type_url: kind.type_url().to_owned(), initial_versions, ..<_>::default() };
+        session.receive(request).expect("the input is smaller than the limit");
+    }
+    assert!(session.next_response().is_none() && !session.holds_intentions());
 }
