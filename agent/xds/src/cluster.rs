@@ -19,6 +19,10 @@ use envoy_types::pb::{
             },
             endpoint::v3::{ClusterLoadAssignment, LocalityLbEndpoints},
         },
+        extensions::filters::{
+            http::upstream_codec::v3::UpstreamCodec,
+            network::http_connection_manager::v3::{HttpFilter, http_filter::ConfigType},
+        },
         extensions::upstreams::http::v3::{
             HttpProtocolOptions,
             http_protocol_options::{
@@ -229,15 +233,36 @@ fn http_options(protocol: Protocol, lifetime: Option<Duration>) -> HashMap<Strin
         _ if lifetime.is_none() => return HashMap::new(),
         _ => ProtocolConfig::HttpProtocolOptions(Http1ProtocolOptions::default()),
     };
+    let common_http_protocol_options = lifetime.map(|lifetime| core::HttpProtocolOptions {
+        max_connection_duration: duration(lifetime),
+        ..core::HttpProtocolOptions::default()
+    });
+    pack_http_options(
+        config,
+        HttpProtocolOptions { common_http_protocol_options, ..<_>::default() },
+    )
+}
+
+/// Makes an HTTP/1.1 cluster pass its requests and responses through `filter`.
+pub(crate) fn set_http_filter(cluster: &mut envoy::Cluster, name: &str, filter: Any) {
+    let filters = [(name, filter), ("codec", pack(UpstreamCodec::default()))];
+    let filters = filters.map(|(name, config)| HttpFilter {
+        name: name.to_owned(),
+        config_type: Some(ConfigType::TypedConfig(config)),
+        ..HttpFilter::default()
+    });
+    cluster.typed_extension_protocol_options = pack_http_options(
+        ProtocolConfig::HttpProtocolOptions(Http1ProtocolOptions::default()),
+        HttpProtocolOptions { http_filters: filters.into(), ..<_>::default() },
+    );
+}
+
+fn pack_http_options(
+    config: ProtocolConfig,
+    mut options: HttpProtocolOptions,
+) -> HashMap<String, Any> {
     let explicit = ExplicitHttpConfig { protocol_config: Some(config) };
-    let options = HttpProtocolOptions {
-        upstream_protocol_options: Some(UpstreamProtocolOptions::ExplicitHttpConfig(explicit)),
-        common_http_protocol_options: lifetime.map(|lifetime| core::HttpProtocolOptions {
-            max_connection_duration: duration(lifetime),
-            ..core::HttpProtocolOptions::default()
-        }),
-        ..HttpProtocolOptions::default()
-    };
+    options.upstream_protocol_options = Some(UpstreamProtocolOptions::ExplicitHttpConfig(explicit));
     HashMap::from([(HttpProtocolOptions::full_name(), pack(options))])
 }
 

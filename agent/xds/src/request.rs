@@ -98,6 +98,8 @@ pub struct EnvoyVersion {
 pub(crate) struct Features {
     pub(crate) sourced_metadata: bool,
     pub(crate) tcp_backoff: bool,
+    /// Whether a cluster can have a Lua filter.
+    pub(crate) cluster_scripts: bool,
     /// Whether it can connect to the application after an authorization check.
     pub(crate) delayed_connections: bool,
 }
@@ -105,7 +107,12 @@ pub(crate) struct Features {
 impl Features {
     pub(crate) fn of(version: Option<EnvoyVersion>) -> Self {
         let since = |minor| version >= Some(EnvoyVersion { major: 1, minor, patch: 0 });
-        Self { sourced_metadata: since(33), tcp_backoff: since(34), delayed_connections: since(37) }
+        Self {
+            sourced_metadata: since(33),
+            tcp_backoff: since(34),
+            cluster_scripts: since(36),
+            delayed_connections: since(37),
+        }
     }
 }
 

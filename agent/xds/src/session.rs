@@ -124,7 +124,7 @@ impl Session {
         }
         if !self.channel(kind).is_requested() {
             if (1..=MAX_TICKET_BYTES).contains(&request.report_ticket.len()) {
-                self.filter_order.set_report_ticket(&request.report_ticket);
+                self.filter_order.preparation.set_report_ticket(&request.report_ticket);
             }
             self.filter_order.resume(kind, &request.initial_versions);
             self.update_filter_order();
@@ -214,7 +214,7 @@ impl Session {
     pub fn problems(&self) -> impl Iterator<Item = &Problem> {
         let translated = self.resources.iter().flat_map(|resources| &resources.problems);
         let rejections = self.channels.iter().flat_map(Channel::problems);
-        rejections.chain(translated).chain(self.filter_order.problems())
+        rejections.chain(translated).chain(&self.filter_order.preparation.group.problems)
     }
 
     /// Describes each JWT provider whose tokens Envoy denies for a lack of keys.

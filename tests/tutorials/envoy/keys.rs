@@ -80,7 +80,7 @@ fn each_provider_follows_only_its_own_keys() {
 
 #[test]
 #[ignore = "needs nginx, pip3 and a download of Envoy"]
-fn missing_keys_are_reported_and_removed_keys_expire() {
+fn missing_keys_are_reported_and_published_keys_apply() {
     let [newest, .., oldest] = SUPPORTED_ENVOY_VERSIONS;
     for version in [newest, oldest] {
         let server = Agent::server(json!({}));
@@ -107,10 +107,37 @@ fn missing_keys_are_reported_and_removed_keys_expire() {
         eventually("the keys", || (client.outcome("GET /", &[&token]) == "api-1").then_some(()));
         mesh.expect_output("doctor", 0, &[]);
 
-        // A cache of tokens would still accept this one.
-        fs::write(&file, TokenIssuer::generate().key_set().to_string()).unwrap();
-        eventually("the revocation", || {
-            (client.outcome("GET /", &[&token]) == "403").then_some(())
-        });
+        let wait_for = |outcome: &str| {
+            eventually(outcome, || (client.outcome("GET /", &[&token]) == outcome).then_some(()));
+        };
+        let downloads = "GET /stats?filter=^cluster.jwt-provider_login_keys.upstream_rq_total";
+        let downloads = || mesh.admin_of("api-1").outcome(downloads, &[]);
+        let other_key = TokenIssuer::generate().key_set();
+        for revocation in [json!({ "keys": [] }), json!({ "keys": [{ "kty": "x" }] }), other_key] {
+            // Only the keys of a background download never expire.
+            let before = downloads();
+            eventually("a refresh of the keys", || (downloads() != before).then_some(()));
+            fs::write(&file, revocation.to_string()).unwrap();
+            wait_for("403");
+            if revocation["keys"][0]["kty"] != "EC" {
+                mesh.expect_output("doctor", 1, &finding);
+            }
+            fs::write(&file, issuer.key_set().to_string()).unwrap();
+            wait_for("api-1");
+            mesh.expect_output("doctor", 0, &[]);
+        }
+
+        let mut slow = json!({ "Issuer": "slow", "JSONWebKeySet": { "Remote": remote } });
+        slow["JSONWebKeySet"]["Remote"]["CacheDuration"] = json!("1h");
+        mesh.write_entry("jwt-provider", "login", slow);
+        let accepts = |issuer: &TokenIssuer, name| {
+            let token = format!("authorization: Bearer {}", issuer.sign(&json!({ "iss": name })));
+            client.outcome("GET /", &[&token]) == "api-1"
+        };
+        eventually("the edit", || (!accepts(&issuer, "other")).then_some(()));
+        let next = TokenIssuer::generate();
+        assert!(accepts(&issuer, "slow") && !accepts(&next, "slow"));
+        fs::write(&file, next.key_set().to_string()).unwrap();
+        within(Duration::from_secs(20), "the new key", || accepts(&next, "slow").then_some(()));
     }
 }

@@ -32,7 +32,7 @@ pub(super) fn translate(
     let (policy, handling) = (&config.policy, &config.request_handling);
     let http = handling.inbound_http.as_ref();
     let providers = http.map_or(&[][..], |_| &policy.jwt_providers);
-    let needed = Prerequisites::new(providers, scripts::compares_headers(policy));
+    let needed = Prerequisites::new(providers, scripts::compares_headers(policy), features);
     let tokens = TokenChecks::new(&needed, features);
     let checks_readings = !http.and_then(|it| it.normalization).is_some_and(|it| it.keep_raw_path);
     let rules =

@@ -6,22 +6,19 @@ use std::collections::{BTreeMap, HashMap};
 
 use envoy_types::pb::{
     envoy::{
-        config::{
-            core::v3::{TypedExtensionConfig, data_source::Specifier},
-            route::v3::{RouteMatch, route_match::PathSpecifier},
-        },
+        config::core::v3::{TypedExtensionConfig, data_source::Specifier},
         extensions::filters::http::jwt_authn::v3::{
             JwtAuthentication, JwtProvider, JwtRequirement, JwtRequirementAndList,
             JwtRequirementOrList, RequirementRule, jwt_provider::JwksSourceSpecifier,
             jwt_requirement::RequiresType, requirement_rule::RequirementType,
         },
     },
-    google::protobuf::Empty,
+    google::protobuf::{Any, Empty},
 };
 use prost::Message as _;
 
 use super::prerequisites::ProviderId;
-use crate::message::pack;
+use crate::{message::pack, routes::all_requests};
 
 /// A `jwt-provider` entry becomes up to three of Envoy's providers. Each name has one of these roles.
 const ROLES: [&str; 3] = [REFRESHED, FIRST, SECOND];
@@ -41,8 +38,9 @@ pub(super) struct FilterProvider {
     pub(super) first: JwtProvider,
     /// Envoy records the claims of only one token for each provider, so a second token has its own.
     pub(super) second: JwtProvider,
-    /// Only with background downloads does Envoy keep remote keys while their server is down.
-    pub(super) refreshed: Option<JwtProvider>,
+    /// Only with background downloads does Envoy keep remote keys while their server is down. Such a
+    /// provider and one for new keys replace `first`.
+    pub(super) refreshed: Option<[JwtProvider; 2]>,
 }
 
 /// The providers to leave out, by position, each with Envoy's reason.
@@ -118,27 +116,7 @@ impl JwtFilter {
     }
 
     fn encode_choices(&self, all: impl Iterator<Item = [Choices; 2]>) -> Option<Vec<u8>> {
-        let (mut encoded, mut requirements) = (Vec::new(), Vec::new());
-        for choices in all.flatten() {
-            let names = choices.iter().map(|it| RequiresType::ProviderName(it.0.clone()));
-            let any = names.chain([RequiresType::AllowMissingOrFailed(Empty {})]).map(requirement);
-            let any = JwtRequirementOrList { requirements: any.collect() };
-            requirements.push(requirement(RequiresType::RequiresAny(any)));
-            for provider in choices {
-                // Each provider is a message of its own, because a map would encode in random order.
-                let providers = HashMap::from([provider]);
-                encoded.extend(JwtAuthentication { providers, ..<_>::default() }.encode_to_vec());
-            }
-        }
-        requirements.first()?;
-        let all = requirement(RequiresType::RequiresAll(JwtRequirementAndList { requirements }));
-        let path_specifier = Some(PathSpecifier::Prefix(String::new()));
-        let rules = vec![RequirementRule {
-            r#match: Some(RouteMatch { path_specifier, ..RouteMatch::default() }),
-            requirement_type: Some(RequirementType::Requires(all)),
-        }];
-        let mut filter = pack(JwtAuthentication { rules, ..Default::default() });
-        filter.value.extend(encoded);
+        let filter = pack_choices(all.flatten())?;
         let name = self.name.to_owned();
         Some(TypedExtensionConfig { name, typed_config: Some(filter) }.encode_to_vec())
     }
@@ -147,15 +125,43 @@ impl JwtFilter {
 /// The providers that may verify one token, with their names in the filter.
 type Choices = Vec<(String, JwtProvider)>;
 
+/// Returns the settings of a filter that rejects no request, or `None` if there is no provider.
+pub(super) fn pack_choices(all: impl Iterator<Item = Choices>) -> Option<Any> {
+    let (mut encoded, mut requirements) = (Vec::new(), Vec::new());
+    for choices in all {
+        let names = choices.iter().map(|it| RequiresType::ProviderName(it.0.clone()));
+        let any = names.chain([RequiresType::AllowMissingOrFailed(Empty {})]).map(requirement);
+        let any = JwtRequirementOrList { requirements: any.collect() };
+        requirements.push(requirement(RequiresType::RequiresAny(any)));
+        for provider in choices {
+            // Each provider is a message of its own, because a map would encode in random order.
+            let providers = HashMap::from([provider]);
+            encoded.extend(JwtAuthentication { providers, ..<_>::default() }.encode_to_vec());
+        }
+    }
+    let all = match requirements.len() {
+        0 | 1 => requirements.pop()?,
+        _ => requirement(RequiresType::RequiresAll(JwtRequirementAndList { requirements })),
+    };
+    let rules = vec![RequirementRule {
+        r#match: Some(all_requests()),
+        requirement_type: Some(RequirementType::Requires(all)),
+    }];
+    let mut filter = pack(JwtAuthentication { rules, ..Default::default() });
+    filter.value.extend(encoded);
+    Some(filter)
+}
+
 impl FilterProvider {
     /// The removal of the refresh cluster also fails the requests that wait for the first keys.
     /// They continue with the provider that downloads on demand.
-    fn choices(&self, refreshed: Option<&JwtProvider>) -> [Choices; 2] {
-        let refreshed = refreshed.map(|it| (self.key(REFRESHED), it.clone()));
-        [
-            refreshed.into_iter().chain([(self.key(FIRST), self.first.clone())]).collect(),
-            vec![(self.key(SECOND), self.second.clone())],
-        ]
+    fn choices(&self, refreshed: Option<&[JwtProvider; 2]>) -> [Choices; 2] {
+        let named = |role, provider: &JwtProvider| (self.key(role), provider.clone());
+        let first = match refreshed {
+            Some([background, recent]) => vec![named(REFRESHED, background), named(FIRST, recent)],
+            None => vec![named(FIRST, &self.first)],
+        };
+        [first, vec![named(SECOND, &self.second)]]
     }
 
     fn key(&self, role: &str) -> String {

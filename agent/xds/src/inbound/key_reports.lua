@@ -9,13 +9,16 @@ local KEY_ERRORS = {
   ["Jwks remote fetch is failed"] = true,
   ["Jwks doesn't have any valid public key"] = true,
 }
+-- The refreshed keys are outdated, or they are only the placeholder of key_sets.lua.
+local UNKNOWN_KEY = "Jwks doesn't have key to match kid or alg from Jwt"
 
 ---@param results table<string, {message: string?}> the metadata of the JWT filters
 ---@param failures string[]
 ---@return boolean?
 local function lacks_keys(results, failures)
   local plain, refreshed = results[failures[1]], results[failures[2]]
-  return plain and KEY_ERRORS[plain.message] and (not refreshed or KEY_ERRORS[refreshed.message])
+  return plain and KEY_ERRORS[plain.message]
+    and (not refreshed or KEY_ERRORS[refreshed.message] or refreshed.message == UNKNOWN_KEY)
 end
 
 ---@param providers {id: string, headers: string[], failures: string[]}[]

@@ -36,8 +36,8 @@ struct Assignment {
     slot: usize,
     /// A long request keeps a replaced filter, which must not get its refresh cluster back.
     generation: u32,
-    /// Whether Envoy's filter from an earlier stream has the provider.
-    is_inherited: bool,
+    /// Whether a filter's version from an earlier stream shows this assignment.
+    is_confirmed: bool,
 }
 
 impl KeySlots {
@@ -47,7 +47,7 @@ impl KeySlots {
 
     /// Envoy usually names its clusters first. They are a good guess until it names its filters.
     pub(crate) fn resume_clusters<'a>(&mut self, names: impl Iterator<Item = &'a String>) {
-        self.assigned.retain(|_, it| it.is_inherited);
+        self.assigned.retain(|_, it| it.is_confirmed);
         self.next = 0;
         for (id, assignment) in names.filter_map(|it| parse_refresh_cluster(it, false)) {
             self.assigned.entry(id).or_insert(assignment);
@@ -62,7 +62,17 @@ impl KeySlots {
     }
 
     pub(crate) fn free_unused(&mut self, used: &Prerequisites) {
-        self.assigned.retain(|id, _| used.provider(*id).is_some());
+        let mut has_shrunk = [false; SLOT_FILTERS.len()];
+        self.assigned.retain(|id, it| {
+            let is_used = used.provider(*id).is_some();
+            has_shrunk[it.slot] |= !is_used;
+            is_used
+        });
+        // A shared filter would otherwise return to the cluster names of an earlier version.
+        for assignment in self.assigned.values_mut().filter(|it| has_shrunk[it.slot]) {
+            self.generation = self.generation.wrapping_add(1);
+            assignment.generation = self.generation;
+        }
     }
 
     /// Providers share a slot only if none is free.
@@ -76,7 +86,7 @@ impl KeySlots {
                 let slot = in_turn.min_by_key(|it| counts[*it]).unwrap_or_default();
                 counts[slot] += 1;
                 (self.next, self.generation) = (slot + 1, self.generation.wrapping_add(1));
-                Assignment { slot, generation: self.generation, is_inherited: false }
+                Assignment { slot, generation: self.generation, is_confirmed: false }
             });
         }
     }
@@ -103,12 +113,12 @@ impl KeySlots {
     }
 }
 
-fn parse_refresh_cluster(name: &str, is_inherited: bool) -> Option<(ProviderId, Assignment)> {
+fn parse_refresh_cluster(name: &str, is_confirmed: bool) -> Option<(ProviderId, Assignment)> {
     let mut parts = name.strip_prefix(REFRESH_CLUSTER_PREFIX)?.split(':');
     let (filter, id) = (parts.next()?, ProviderId::parse(parts.next()?)?);
     let slot = SLOT_FILTERS.iter().position(|it| *it == filter)?;
     let generation = u32::from_str_radix(parts.next()?, 16).ok()?;
-    Some((id, Assignment { slot, generation, is_inherited }))
+    Some((id, Assignment { slot, generation, is_confirmed }))
 }
 
 pub(crate) fn refresh_cluster_prefix(filter: &str) -> String {

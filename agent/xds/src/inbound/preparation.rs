@@ -1,6 +1,6 @@
 //! The filters that provide the [`Prerequisites`] of the intentions, and clean up after them.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::mesh::v1::jwt_provider::Keys;
 
@@ -8,10 +8,11 @@ use super::{
     filter_resource, jwt,
     jwt_filter::JwtFilter,
     key_slots::{KeySlots, SLOT_FILTERS},
+    legacy_jwt,
     prerequisites::Prerequisites,
     scripts,
 };
-use crate::resource::{Content, Group, Resource};
+use crate::resource::{Content, Group, Resource, Resources};
 
 pub(super) const BEFORE_INTENTIONS: &str = "before-intentions";
 /// COMPAT: Envoy drops the dot from its metrics, which keep the name `jwt-providers`. Without the
@@ -19,7 +20,72 @@ pub(super) const BEFORE_INTENTIONS: &str = "before-intentions";
 pub(crate) const LOCAL_PROVIDERS: &str = "jwt-providers.";
 pub(crate) const AFTER_INTENTIONS: &str = "after-intentions";
 
-pub(crate) fn translate(needed: &Prerequisites, slots: &KeySlots, report_ticket: &str) -> Group {
+/// These filters and their clusters on one stream.
+#[derive(Default)]
+pub(crate) struct Preparation {
+    pub(crate) group: Group,
+    /// The prerequisites that `group` provides. `None` if it is outdated.
+    provided: Option<Arc<Prerequisites>>,
+    slots: KeySlots,
+    report_ticket: String,
+    has_legacy_listener: bool,
+}
+
+impl Preparation {
+    pub(crate) fn new(seed: u32) -> Self {
+        Self { slots: KeySlots::new(seed), ..Self::default() }
+    }
+
+    pub(crate) fn resume_clusters(&mut self, versions: &BTreeMap<String, String>) {
+        self.slots.resume_clusters(versions.keys());
+        self.provided = None;
+    }
+
+    pub(crate) fn resume_filters(&mut self, versions: &BTreeMap<String, String>) {
+        self.slots.resume_filters(versions);
+        self.has_legacy_listener = versions.contains_key(legacy_jwt::FILTER);
+        self.provided = None;
+    }
+
+    pub(crate) fn set_report_ticket(&mut self, ticket: &str) {
+        (self.report_ticket, self.provided) = (ticket.to_owned(), None);
+    }
+
+    pub(crate) fn clear(&mut self) {
+        (self.provided, self.group) = (None, Group::default());
+    }
+
+    /// Makes `resources` provide `applied` and the prerequisites of their own intentions. Returns
+    /// whether they have changed.
+    pub(crate) fn update(
+        &mut self,
+        resources: &mut Resources,
+        applied: Option<&Prerequisites>,
+    ) -> bool {
+        let Some(wanted) = resources.prerequisites().cloned() else { return false };
+        let retiring = applied.filter(|it| !wanted.includes(it));
+        let needed = retiring.map_or_else(|| wanted.clone(), |it| Arc::new(it.union(&wanted)));
+        // Until Envoy names its filters, any slot of the earlier stream may be in use.
+        if applied.is_some() {
+            self.slots.free_unused(&needed);
+        }
+        if self.provided.as_ref() == Some(&needed) {
+            return false;
+        }
+        self.slots.assign(&needed);
+        resources.remove(&self.group.resources);
+        self.group = translate(&needed, &self.slots, &self.report_ticket);
+        if self.has_legacy_listener {
+            let providers = needed.providers().chain(wanted.providers());
+            legacy_jwt::translate(providers.map(|it| it.1), &mut self.group);
+        }
+        resources.insert(&self.group.resources);
+        self.provided = Some(needed);
+        true
+    }
+}
+
+fn translate(needed: &Prerequisites, slots: &KeySlots, report_ticket: &str) -> Group {
     let mut group = Group::default();
     let [before, after] = scripts::translate(needed, report_ticket);
     for (name, script) in [(BEFORE_INTENTIONS, before), (AFTER_INTENTIONS, after)] {
@@ -30,17 +96,18 @@ pub(crate) fn translate(needed: &Prerequisites, slots: &KeySlots, report_ticket:
         let providers = Vec::from_iter(needed.providers().filter(|it| filter_of(it.0) == name));
         let reads_files = providers.iter().any(|it| matches!(it.1.keys, Some(Keys::KeySetFile(_))));
         let refresh_clusters = slots.refresh_clusters(providers.iter().map(|it| it.0));
-        let filter = jwt::translate_providers(name, &providers, &refresh_clusters, &mut group);
+        let filter = jwt::translate_providers(
+            name,
+            &providers,
+            &refresh_clusters,
+            needed.can_refresh_keys,
+            &mut group,
+        );
         let mut resource = Resource { reads_files, ..jwt_resource(filter) };
         resource.content.version.extend(refresh_clusters.values().flat_map(|it| ["/", it]));
         group.add(resource);
     }
     group
-}
-
-/// COMPAT: the draining listeners of version 127823c5 keep their providers. This filter revokes them.
-pub(crate) fn without_legacy_providers() -> Resource {
-    filter_resource::new(LOCAL_PROVIDERS.trim_end_matches('.'), true, None)
 }
 
 fn jwt_resource(filter: JwtFilter) -> Resource {

@@ -7,6 +7,8 @@ use lictor_api::mesh::v1::JwtProvider;
 use lictor_rules::stable_hash;
 use prost::Message as _;
 
+use crate::request::Features;
+
 /// Limits on the settings in a version. Envoy returns all its versions in one request.
 const MAX_SAVED_BYTES: usize = 128 << 10;
 const MAX_SAVED_PROVIDERS: usize = 256;
@@ -36,13 +38,20 @@ impl fmt::Display for ProviderId {
 pub(crate) struct Prerequisites {
     /// The script finds tokens and repeated headers.
     pub(super) needs_script: bool,
+    /// Whether Envoy can download keys in the background and still notice their revocation.
+    pub(super) can_refresh_keys: bool,
     /// The settings are unknown if they did not fit into the version of an earlier stream.
     providers: BTreeMap<ProviderId, Option<JwtProvider>>,
 }
 
 impl Prerequisites {
-    pub(super) fn new(providers: &[JwtProvider], compares_headers: bool) -> Self {
+    pub(super) fn new(
+        providers: &[JwtProvider],
+        compares_headers: bool,
+        features: Features,
+    ) -> Self {
         Self {
+            can_refresh_keys: features.cluster_scripts,
             needs_script: compares_headers || !providers.is_empty(),
             providers: providers.iter().map(|it| (ProviderId::of(it), Some(it.clone()))).collect(),
         }
@@ -62,7 +71,7 @@ impl Prerequisites {
             let id = ProviderId::parse(id)?;
             Some((id, decode(settings).filter(|it| ProviderId::of(it) == id)))
         });
-        Self { needs_script, providers: providers.collect() }
+        Self { needs_script, providers: providers.collect(), ..Self::default() }
     }
 
     /// Envoy returns its versions on the next stream. Any server can then keep a provider that was
@@ -97,6 +106,7 @@ impl Prerequisites {
     pub(crate) fn union(&self, newer: &Self) -> Self {
         Self {
             needs_script: self.needs_script || newer.needs_script,
+            can_refresh_keys: newer.can_refresh_keys,
             providers: self.providers.clone().into_iter().chain(newer.providers.clone()).collect(),
         }
     }

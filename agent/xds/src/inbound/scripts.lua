@@ -2,7 +2,7 @@
 -- luacheck: std luajit, globals Prepare Finish
 
 ---@alias Location {header: string?, parameter: string?, cookie: string?, prefix: string, forward: boolean}
----@alias Provider {headers: string[], claims_header: string, pads: boolean, locations: Location[]}
+---@alias Provider {name: string, headers: string[], claims_header: string, pads: boolean, locations: Location[]}
 
 local MAX_VALUES = 4 -- as in scripts.rs
 local MAX_TOKENS = 4
@@ -96,8 +96,8 @@ end
 local function describe_repetition(values)
   local joined, record = table.concat(values, ","), { all = { true } }
   if not joined:find(NOT_ASCII) then
-    for slot = 1, #values <= MAX_VALUES and MAX_VALUES or 0 do
-      record["value" .. slot] = values[slot] or values[1]
+    for position = 1, #values <= MAX_VALUES and MAX_VALUES or 0 do
+      record["value" .. position] = values[position] or values[1]
     end
     values[#values + 1] = joined
     record.all, record.value0 = values, joined
@@ -105,11 +105,11 @@ local function describe_repetition(values)
   return record
 end
 
--- It handles all slots and all repeated headers, so it also fits other versions of the next filters.
+-- It handles all token headers and all repeated headers, so it also fits other versions of the next filters.
 ---@param providers Provider[]
----@param slot_prefix string
+---@param token_prefix string
 ---@param namespace string
-function Prepare(providers, slot_prefix, namespace)
+function Prepare(providers, token_prefix, namespace)
   -- Applications that use CGI's names read "_" as "-".
   local claims_headers = {}
   for _, provider in ipairs(providers) do
@@ -121,7 +121,7 @@ function Prepare(providers, slot_prefix, namespace)
       is_repeated[name] = is_repeated[name] ~= nil
     end
     for name, repeats in pairs(is_repeated) do
-      if name:sub(1, #slot_prefix) == slot_prefix or claims_headers[name:gsub("_", "-")] then
+      if name:sub(1, #token_prefix) == token_prefix or claims_headers[name:gsub("_", "-")] then
         headers:remove(name)
       elseif repeats then
         local record = describe_repetition(values_of(headers, name))
@@ -131,9 +131,13 @@ function Prepare(providers, slot_prefix, namespace)
     if #providers > 0 then
       request:streamInfo():dynamicMetadata():set("lictor.tokens", "prepared", true) -- as in scripts.rs
     end
+    -- During an edit, both versions of a provider record claims under its name. They must be of one token.
+    local first_tokens = {}
     for _, provider in ipairs(providers) do
-      for slot, token in ipairs(distinct_tokens(headers, provider)) do
-        headers:add(provider.headers[slot], token)
+      local tokens = distinct_tokens(headers, provider)
+      first_tokens[provider.name] = first_tokens[provider.name] or tokens[1]
+      for position, token in ipairs(tokens[1] == first_tokens[provider.name] and tokens or {}) do
+        headers:add(provider.headers[position], token)
       end
     end
   end

@@ -32,7 +32,7 @@ const KEY_REPORTS: &str = include_str!("key_reports.lua");
 /// Returns the headers that pass a provider's first and second token to the JWT filter. The filter
 /// records each valid token under its header's name.
 pub(super) fn token_headers(id: ProviderId) -> [String; 2] {
-    [1, 2].map(|slot| format!("{TOKEN_HEADER_PREFIX}{id}-{slot}"))
+    [1, 2].map(|position| format!("{TOKEN_HEADER_PREFIX}{id}-{position}"))
 }
 
 /// Returns the metadata keys for the errors with a provider's keys and with its refreshed keys.
@@ -54,16 +54,12 @@ pub(super) fn compares_headers(policy: &Policy) -> bool {
 pub(super) fn translate(needed: &Prerequisites, report_ticket: &str) -> [Option<Any>; 2] {
     let providers = table(needed.providers().map(|(id, it)| provider(id, it)));
     let script = |handlers: String| {
-        let source = format!("{LIBRARY}\nlocal providers = {providers}\n{handlers}\n");
-        pack(Lua {
-            default_source_code: Some(data(Specifier::InlineString(source))),
-            ..Lua::default()
-        })
+        filter(format!("{LIBRARY}\nlocal providers = {providers}\n{handlers}\n"))
     };
     let has_providers = needed.providers().next().is_some();
     let before = needed.needs_script.then(|| {
-        let [slots, namespace] = [TOKEN_HEADER_PREFIX, REPEATED_HEADERS].map(quote);
-        let mut handlers = format!("envoy_on_request = Prepare(providers, {slots}, {namespace})");
+        let [prefix, namespace] = [TOKEN_HEADER_PREFIX, REPEATED_HEADERS].map(quote);
+        let mut handlers = format!("envoy_on_request = Prepare(providers, {prefix}, {namespace})");
         if has_providers && !report_ticket.is_empty() {
             let arguments =
                 [KeyReport::PATH, KeyReport::HEADER, report_ticket].map(quote).join(", ");
@@ -73,6 +69,15 @@ pub(super) fn translate(needed: &Prerequisites, report_ticket: &str) -> [Option<
         script(handlers)
     });
     [before, has_providers.then(|| script("envoy_on_request = Finish(providers)".to_owned()))]
+}
+
+/// Returns the filter for the responses of a key server.
+pub(super) fn key_set_filter() -> Any {
+    filter(include_str!("key_sets.lua").to_owned())
+}
+
+fn filter(source: String) -> Any {
+    pack(Lua { default_source_code: Some(data(Specifier::InlineString(source))), ..Lua::default() })
 }
 
 fn provider(id: ProviderId, provider: &v1::JwtProvider) -> String {
@@ -96,7 +101,8 @@ fn provider(id: ProviderId, provider: &v1::JwtProvider) -> String {
         Some(format!("{{{kind} = {}, prefix = {prefix}, forward = {}}}", quote(&name), it.forward))
     });
     format!(
-        "{{id = '{id}', headers = {}, failures = {}, claims_header = {}, pads = {}, locations = {}}}",
+        "{{id = '{id}', name = {}, headers = {}, failures = {}, claims_header = {}, pads = {}, locations = {}}}",
+        quote(&provider.name),
         table(token_headers(id).iter().map(|it| quote(it))),
         table(failure_keys(id).iter().map(|it| quote(it))),
         quote(&provider.payload_header.to_ascii_lowercase()),

@@ -12,29 +12,24 @@ use super::channel::{Batch, Channel};
 use crate::{
     inbound::{
         filters::INTENTIONS,
-        key_slots::{KeySlots, SLOT_FILTERS, refresh_cluster_prefix},
-        preparation::{self, AFTER_INTENTIONS},
+        key_slots::{SLOT_FILTERS, refresh_cluster_prefix},
+        preparation::{AFTER_INTENTIONS, Preparation},
         prerequisites::Prerequisites,
     },
-    resource::{Group, Kind, Problem, Resource, Resources},
+    resource::{Kind, Resource, Resources},
 };
 
 #[derive(Default)]
 pub(super) struct FilterOrder {
     /// The prerequisites of the intentions that Envoy got last. `None` if it has no intentions.
     applied: Option<Arc<Prerequisites>>,
-    /// The prerequisites that `preparation` provides. `None` if it is outdated.
-    prepared: Option<Arc<Prerequisites>>,
-    preparation: Group,
-    slots: KeySlots,
-    report_ticket: String,
+    pub(super) preparation: Preparation,
     /// The intentions that wait for their prerequisites.
     pending: Option<Arc<Resource>>,
     /// The intentions that follow `pending`. Frequent edits would otherwise let no change finish.
     queued: Option<Arc<Resource>>,
     /// Whether `pending` has waited too long for clusters. It may deny a caller or revoke a key.
     is_overdue: bool,
-    has_retired_provider: bool,
 }
 
 /// A filter needs those of the earlier stages.
@@ -57,25 +52,20 @@ impl Stage {
 
 impl FilterOrder {
     pub(super) fn new(seed: u32) -> Self {
-        Self { slots: KeySlots::new(seed), ..Self::default() }
+        Self { preparation: Preparation::new(seed), ..Self::default() }
     }
 
     /// Continues with the resources that Envoy has from an earlier stream.
     pub(super) fn resume(&mut self, kind: Kind, versions: &BTreeMap<String, String>) {
         match kind {
-            Kind::Cluster => self.slots.resume_clusters(versions.keys()),
+            Kind::Cluster => self.preparation.resume_clusters(versions),
             Kind::HttpFilter => {
                 let version = versions.get(INTENTIONS);
                 self.applied = version.map(|it| Arc::new(Prerequisites::from_version(it)));
-                self.slots.resume_filters(versions);
+                self.preparation.resume_filters(versions);
             }
-            _ => return,
+            _ => {}
         }
-        self.prepared = None;
-    }
-
-    pub(super) fn set_report_ticket(&mut self, ticket: &str) {
-        (self.report_ticket, self.prepared) = (ticket.to_owned(), None);
     }
 
     pub(super) fn record_sent(&mut self, batch: &Batch) {
@@ -92,15 +82,12 @@ impl FilterOrder {
         self.is_overdue = self.pending.is_some();
     }
 
-    pub(super) fn problems(&self) -> &[Problem] {
-        &self.preparation.problems
-    }
-
     /// Like [`Self::update`], for resources that come straight from the translation.
     pub(super) fn add_preparation(&mut self, resources: &mut Resources, filters: &Channel) {
         self.queued = None;
         if resources.prerequisites().is_none() {
-            (self.prepared, self.preparation, self.pending) = (None, Group::default(), None);
+            self.preparation.clear();
+            self.pending = None;
         }
         if let Some(pending) = self.pending.clone().filter(|_| filters.is_subscribed(INTENTIONS))
             && let Some(newest) = resources.of(Kind::HttpFilter).get(INTENTIONS)
@@ -110,7 +97,7 @@ impl FilterOrder {
             self.queued = Some(newest.clone());
             resources.insert(&[pending]);
         }
-        resources.insert(&self.preparation.resources);
+        resources.insert(&self.preparation.group.resources);
         self.update(resources);
     }
 
@@ -127,30 +114,7 @@ impl FilterOrder {
         let intentions = resources.of(Kind::HttpFilter).get(INTENTIONS);
         self.pending = intentions.filter(|it| self.must_wait(it)).cloned();
         self.is_overdue &= self.pending.is_some();
-        self.update_preparation(resources) || next.is_some()
-    }
-
-    fn update_preparation(&mut self, resources: &mut Resources) -> bool {
-        let Some(wanted) = resources.prerequisites() else { return false };
-        let retiring = self.applied.as_ref().filter(|it| !wanted.includes(it));
-        self.has_retired_provider |= retiring.is_some();
-        let needed = retiring.map_or_else(|| wanted.clone(), |it| Arc::new(it.union(wanted)));
-        // Until Envoy names its filters, any slot of the earlier stream may be in use.
-        if self.applied.is_some() {
-            self.slots.free_unused(&needed);
-        }
-        if self.prepared.as_ref() == Some(&needed) {
-            return false;
-        }
-        self.slots.assign(&needed);
-        resources.remove(&self.preparation.resources);
-        self.preparation = preparation::translate(&needed, &self.slots, &self.report_ticket);
-        if self.has_retired_provider {
-            self.preparation.add(preparation::without_legacy_providers());
-        }
-        resources.insert(&self.preparation.resources);
-        self.prepared = Some(needed);
-        true
+        self.preparation.update(resources, self.applied.as_deref()) || next.is_some()
     }
 
     pub(super) fn reduce(&self, resources: &Resources, clusters: &Channel, batch: &mut Batch) {

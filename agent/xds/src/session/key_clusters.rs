@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::channel::Channel;
 use crate::{
-    inbound::jwt::KEY_CLUSTER_PREFIX,
+    inbound::key_sources::KEY_CLUSTER_PREFIX,
     resource::{Kind, Resources},
 };
 

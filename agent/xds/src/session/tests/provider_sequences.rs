@@ -124,7 +124,8 @@ fn intentions_keep_their_providers_and_unchanged_providers_keep_their_filters() 
             );
         }
         observer.settle();
-        assert!(observer.needed() == **resources(&edited).prerequisites().unwrap());
+        let wanted = resources(&edited).prerequisites().unwrap().clone();
+        assert!(observer.needed().includes(&wanted) && wanted.includes(&observer.needed()));
         let verified: usize =
             observer.filters.values().map(|it| it.matches("/first/").count()).sum();
         assert_eq!(verified, 2 * (stable.len() + edited.len()), "each name appears twice");

@@ -193,16 +193,44 @@ fn continuous_edits_do_not_starve_the_intentions() {
 }
 
 #[test]
-fn legacy_listener_keeps_its_providers_until_an_edit() {
+fn legacy_listener_follows_edits_before_and_after_the_reconnect() {
     let mut envoy = Envoy::default();
     envoy.held.insert((Kind::Cluster as usize, "jwt-provider:login:keys".into()), "1".into());
     for filter in ["intentions", "jwt-providers"] {
         envoy.held.insert((Kind::HttpFilter as usize, filter.into()), "1".into());
     }
-    envoy.reconnect_with_filters(with_issuer("a"));
-    assert!(envoy.forms_of("jwt-providers").is_empty() && !envoy.session.needs_ticks());
-    envoy.session.set_resources(with_issuer("b"));
-    assert!(matches!(&envoy.forms_of("jwt-providers")[..], [it] if !it.contains("login")));
+    let parts = |envoy: &mut Envoy| {
+        let last = envoy.forms_of("jwt-providers").pop().unwrap();
+        ["FIRST", "SECOND", "jwt-provider:login:keys", "x-lictor-jwt"].map(|it| last.contains(it))
+    };
+    envoy.reconnect_with_filters(with_issuer("FIRST"));
+    assert_eq!(parts(&mut envoy), [true, false, true, false]);
+    envoy.session.set_resources(with_issuer("SECOND"));
+    assert_eq!(parts(&mut envoy), [false, true, true, false]);
+    envoy.session.set_resources(named(&[]));
+    assert_eq!(parts(&mut envoy), [false; 4]);
+}
+
+#[test]
+fn shared_filter_never_gets_an_earlier_refresh_cluster() {
+    let resources = |count| with_providers((0..count).map(|it| remote(&format!("p{it}"), "")));
+    let mut envoy = Envoy::connected(resources(SLOT_FILTERS.len()));
+    let versions =
+        |envoy: &Envoy| SLOT_FILTERS.map(|it| envoy.version_of(Kind::HttpFilter, it).cloned());
+    let before = versions(&envoy);
+    envoy.change(resources(SLOT_FILTERS.len() + 1));
+    envoy.change(resources(SLOT_FILTERS.len()));
+    assert_eq!(before.into_iter().zip(versions(&envoy)).filter(|(old, new)| old != new).count(), 1);
+}
+
+#[test]
+fn token_cache_is_reported_only_for_remote_keys() {
+    let providers = [remote("far", ""), inline("near", "{}")];
+    let envoy =
+        Envoy::connected(with_providers(providers.map(|it| JwtProvider { cache_size: 9, ..it })));
+    assert!(
+        matches!(envoy.problems()[..], [it] if it.starts_with("CacheConfig of the jwt-provider \"far\""))
+    );
 }
 
 #[test]
