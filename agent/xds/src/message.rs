@@ -3,10 +3,14 @@
 use std::{net::IpAddr, time::Duration};
 
 use envoy_types::pb::{
-    envoy::config::core::v3::{
-        Address, AggregatedConfigSource, ApiVersion, CidrRange, ConfigSource, DataSource,
-        HeaderValue, HttpUri, Pipe, SocketAddress, address, config_source::ConfigSourceSpecifier,
-        data_source::Specifier, http_uri::HttpUpstreamType, socket_address::PortSpecifier,
+    envoy::config::{
+        core::v3::{
+            Address, AggregatedConfigSource, ApiVersion, CidrRange, ConfigSource, DataSource,
+            HeaderValue, HttpUri, Pipe, SocketAddress, address,
+            config_source::ConfigSourceSpecifier, data_source::Specifier,
+            http_uri::HttpUpstreamType, socket_address::PortSpecifier,
+        },
+        route::v3::{RouteMatch, route_match::PathSpecifier},
     },
     google::protobuf::{self, BoolValue, UInt32Value},
 };
@@ -14,6 +18,13 @@ pub(crate) use envoy_types::util::pack_any as pack;
 
 /// Envoy rejects durations whose nanoseconds come close to the range of 64 bits.
 const MAX_DURATION: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+pub(crate) fn all_requests() -> RouteMatch {
+    RouteMatch {
+        path_specifier: Some(PathSpecifier::Prefix(String::new())),
+        ..RouteMatch::default()
+    }
+}
 
 pub(crate) fn duration(duration: Duration) -> Option<protobuf::Duration> {
     let duration = duration.min(MAX_DURATION);

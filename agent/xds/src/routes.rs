@@ -22,7 +22,7 @@ use prost::Message as _;
 use crate::{
     expression::Expression,
     matcher,
-    message::{flag, header, millis, number},
+    message::{all_requests, flag, header, millis, number},
     path_pattern::Literal,
     resource::{Kind, Resource},
     retries,
@@ -59,10 +59,6 @@ pub(crate) fn to_cluster(requests: RouteMatch, cluster: &str, timeout_ms: u64) -
 
 pub(crate) fn by_path(path: PathSpecifier) -> RouteMatch {
     RouteMatch { path_specifier: Some(path), ..RouteMatch::default() }
-}
-
-pub(crate) fn all_requests() -> RouteMatch {
-    by_path(PathSpecifier::Prefix(String::new()))
 }
 
 pub(crate) fn route_match(rule: Option<&v1::HttpMatch>) -> RouteMatch {

@@ -18,7 +18,7 @@ use envoy_types::pb::{
 use prost::Message as _;
 
 use super::prerequisites::ProviderId;
-use crate::{message::pack, routes::all_requests};
+use crate::message::{all_requests, pack};
 
 /// A `jwt-provider` entry becomes up to three of Envoy's providers. Each name has one of these roles.
 const ROLES: [&str; 3] = [REFRESHED, FIRST, SECOND];

@@ -31,7 +31,7 @@ use lictor_mesh::proxy::ProxyConfig;
 use super::{APPLICATION_CLUSTER, PUBLIC_LISTENER, filter_resource, preparation::AFTER_INTENTIONS};
 use crate::{
     listener::{Settings, grpc_metrics, http_filter, named_routes},
-    message::{duration, flag, number, pack, single_address},
+    message::{all_requests, duration, flag, number, pack, single_address},
     resource::{Kind, Resource},
     routes,
 };
@@ -109,7 +109,7 @@ pub(super) fn translate_routes(config: &ProxyConfig, http: &v1::InboundHttp) -> 
         typed_per_filter_config: HashMap::from([(RATE_LIMIT_FILTER.to_owned(), rate_limit(limit))]),
         ..to_application(routes::route_match(limit.r#match.as_ref()))
     });
-    let all = limited.chain([to_application(routes::all_requests())]);
+    let all = limited.chain([to_application(all_requests())]);
     // A client must not supply the claims that a provider forwards.
     let payload_headers = config.policy.jwt_providers.iter().map(|it| &it.payload_header);
     let payload_headers = payload_headers.filter(|name| !name.is_empty());

@@ -40,7 +40,9 @@ impl KeyFailures {
         self.0.keys().filter_map(|id| {
             let provider = current.provider(*id)?;
             let cause = match provider.keys.as_ref()? {
-                Keys::RemoteKeySet(_) => "Envoy cannot download a valid key set".to_owned(),
+                Keys::RemoteKeySet(_) => {
+                    "Envoy cannot download the key set, or it has no usable key".to_owned()
+                }
                 Keys::KeySetFile(path) => format!("Envoy finds no key in {path:?}"),
                 Keys::KeySet(_) => "Envoy finds no key in JWKS".to_owned(),
             };

@@ -253,7 +253,10 @@ fn key_failure_ends_with_a_recovery_an_edit_or_silence() {
         assert!(envoy.session.needs_ticks());
         (0..4).for_each(|_| envoy.session.tick());
         let failures = Vec::from_iter(envoy.session.key_failures());
-        assert_eq!(failures, ["provider login: Envoy cannot download a valid key set"]);
+        assert_eq!(
+            failures,
+            ["provider login: Envoy cannot download the key set, or it has no usable key"]
+        );
         end(&mut envoy);
         assert_eq!(envoy.session.key_failures().count(), 0);
     }
