@@ -26,6 +26,7 @@ use crate::{
         backend::{Backend, BackendSettings, OriginTls},
     },
     net::{
+        dial::AddressScope,
         drain::Drain,
         listener::{Accepted, reset},
     },
@@ -98,6 +99,11 @@ impl LinkedServices {
             let settings = BackendSettings {
                 tls,
                 rewrites_host: linked.rewrites_host,
+                scope: if linked.refuses_local_addresses {
+                    AddressScope::NonLocal
+                } else {
+                    AddressScope::Any
+                },
                 routes: snapshot.routes.get(id).cloned(),
             };
             route.backend.update(target, settings);

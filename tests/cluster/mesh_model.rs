@@ -24,6 +24,7 @@ mod reaction;
 mod registration;
 mod run;
 mod sequence;
+mod teams;
 mod timeline;
 mod topology;
 
@@ -51,8 +52,12 @@ struct Failure {
 fn traffic_agrees_with_the_model() {
     let count = settings::count("LICTOR_MODEL_OPERATIONS", OPERATIONS_PER_SEED);
     let shorten_for = minutes("LICTOR_MODEL_SHORTEN_MINUTES");
-    let check_seed =
-        |seed| check(&format!("seed {seed}"), &sequence::generate(seed, count), shorten_for);
+    let check_seed = |seed: u64| {
+        let profile = (seed % 2 == 1).then_some(Operation::SetStrict(true));
+        let operations =
+            [profile.as_slice(), &[Operation::Intrude], &sequence::generate(seed, count)];
+        check(&format!("seed {seed}"), &operations.concat(), shorten_for);
+    };
     let seeds = settings::read("LICTOR_MODEL_SEEDS", |text| {
         let seeds = text.split(',').map(|seed| seed.trim().parse::<u64>());
         seeds.collect::<Result<Vec<_>, _>>().map_err(|_| "use whole numbers, such as 7,8".into())

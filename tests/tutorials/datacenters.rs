@@ -11,6 +11,7 @@ mod member;
 mod outage;
 mod promotion;
 mod rebuild;
+mod security_profile;
 mod sidecars;
 mod tokens;
 mod upstreams;

@@ -15,6 +15,7 @@ pub mod error;
 pub mod failure;
 pub mod go;
 pub mod limits;
+pub mod local_address;
 pub mod mesh;
 pub mod names;
 pub mod namespace;

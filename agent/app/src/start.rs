@@ -218,8 +218,7 @@ impl Running {
         };
         let own = bound.own_addresses(&config)?;
         let forwarder = Arc::new(build_forwarder(&config, &peers));
-        let tasks = Tasks::new().on(&Handle::current());
-        let store = Arc::new(Store::default());
+        let (tasks, store) = (Tasks::new().on(&Handle::current()), Arc::new(Store::default()));
         let primary = Primary::new(&config, forwarder.clone(), store.clone()).map(Arc::new);
         let acl =
             Arc::new(build_acl_resolver(&config, &store, &forwarder, primary.clone(), &tasks));
@@ -255,6 +254,7 @@ impl Running {
             calls: TaskTracker::new(),
             requests,
             reloaded: watch::Sender::default(),
+            violations: <_>::default(),
             saved_proxy_defaults: <_>::default(),
         });
         let background = BackgroundTasks { agent, routes, tasks, cluster };

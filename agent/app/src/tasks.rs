@@ -476,6 +476,11 @@ impl LeaderTasks {
             let leader = leader.clone();
             async move { leader.record_datacenters().await }
         });
+        let leader = agent.clone();
+        term.restart_until_shutdown("leader.security_profile", move || {
+            let leader = leader.clone();
+            async move { leader.maintain_security_profile().await }
+        });
         let Some(secondary) = role.secondary.clone() else {
             let server = role.server.clone();
             return term.restart_until_shutdown("leader.epoch", move || {

@@ -23,7 +23,10 @@ pub use api_server::{Connect, connect};
 pub use claims::is_well_formed;
 pub use identity::{Identity, Pod, Refusal, service_account};
 
-use std::time::{Duration, SystemTime};
+use std::{
+    net::IpAddr,
+    time::{Duration, SystemTime},
+};
 
 use aws_lc_rs::digest;
 use k8s_openapi::api::{
@@ -123,7 +126,11 @@ impl Kubernetes {
     ///
     /// # Errors
     /// [`KubernetesError::Refused`] for an invalid token. All other errors are retryable.
-    pub async fn identify(&self, token: &str) -> Result<Identity, KubernetesError> {
+    pub async fn identify(
+        &self,
+        token: &str,
+        client: Option<IpAddr>,
+    ) -> Result<Identity, KubernetesError> {
         claims::check(token, &self.settings.audience, SystemTime::now())?;
         let mut key: TokenHash = [0; 32];
         key.copy_from_slice(digest::digest(&digest::SHA256, token.as_bytes()).as_ref());
@@ -131,7 +138,8 @@ impl Kubernetes {
             return Ok(reviewed?);
         }
         let audience = &self.settings.audience;
-        let review = self.review(token, Some(audience.clone()), self.reviewed.is_known(&key));
+        let review =
+            self.review(token, Some(audience.clone()), self.reviewed.is_known(&key), client);
         let review = tokio::time::timeout(REQUEST_TIMEOUT, review);
         let status = review.await.map_err(|_| KubernetesError::Timeout)??;
         let reviewed = Identity::reviewed(status, audience);
@@ -141,8 +149,12 @@ impl Kubernetes {
 
     /// Returns whether a token belongs to the operator. Fails only if the token could not be
     /// reviewed.
-    pub async fn is_operator(&self, token: &str) -> Result<bool, KubernetesError> {
-        match self.identify(token).await {
+    pub async fn is_operator(
+        &self,
+        token: &str,
+        client: Option<IpAddr>,
+    ) -> Result<bool, KubernetesError> {
+        match self.identify(token, client).await {
             Ok(identity) => Ok(identity.account() == self.settings.operator_service_account),
             Err(KubernetesError::Refused(refusal)) => {
                 tracing::debug!(%refusal, "token not accepted");
@@ -189,7 +201,7 @@ impl Kubernetes {
     ) -> Result<TokenReviewStatus, KubernetesError> {
         let audience = &self.settings.audience;
         let is_for_lictor = claims::check(token, audience, SystemTime::now()).is_ok();
-        self.review(token, is_for_lictor.then(|| audience.clone()), false).await
+        self.review(token, is_for_lictor.then(|| audience.clone()), false, None).await
     }
 
     /// Sends a TokenReview to the API server. Without `audience`, the token must be for the API
@@ -199,8 +211,9 @@ impl Kubernetes {
         token: &str,
         audience: Option<String>,
         is_known: bool,
+        client: Option<IpAddr>,
     ) -> Result<TokenReviewStatus, KubernetesError> {
-        let permit = self.permits.acquire(is_known).await;
+        let permit = self.permits.acquire(is_known, client).await;
         let _permit = permit.map_err(|_| KubernetesError::Timeout)?;
         let review = TokenReview {
             spec: TokenReviewSpec {

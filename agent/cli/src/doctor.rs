@@ -14,6 +14,7 @@ mod judge;
 mod links;
 mod rebuild;
 mod replication;
+mod security;
 mod traffic;
 mod wildcards;
 
@@ -31,6 +32,7 @@ use lictor_api::{
         config_entry::unapplied::REPORT_PATH,
         gateway::{GATEWAYS_PATH, PATHS_PARAMETER},
         rebuild::REBUILD_PATH,
+        security::SECURITY_PATH,
         traffic::EMPTY_TARGETS_PATH,
     },
 };
@@ -66,6 +68,9 @@ pub struct DoctorCommand {
     /// Output format: pretty or json
     #[arg(long, default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
+    /// List only what the strict security profile refuses or would refuse
+    #[arg(long)]
+    security: bool,
     #[command(flatten)]
     api: AgentFlags,
 }
@@ -93,6 +98,7 @@ healthy proxy does not respond to the servers, has not applied its configuration
 
 Examples:
   lictor doctor
+  lictor doctor -security
   lictor doctor -token-file management.token -format json
 
 Exit codes: 0 if nothing is broken, 1 if something is broken, 2 if a check could not run.",
@@ -105,6 +111,9 @@ Exit codes: 0 if nothing is broken, 1 if something is broken, 2 if a check could
     async fn run(self) -> anyhow::Result<ExitCode> {
         let config = self.api.config()?;
         let client = Client::new(config.clone())?;
+        if self.security {
+            return Box::pin(security::review(&client)).await.print(&self.format);
+        }
         let findings = match Box::pin(gather_facts(&client)).await {
             Ok(facts) => judge::evaluate_facts(&facts),
             Err(reason) => {
@@ -175,6 +184,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         envoy_problems: Ok(None),
         degraded: Ok(None),
         rebuild: Ok(None),
+        security: Ok(None),
         federation: Federation::default(),
         ports: BTreeMap::new(),
         dns: None,
@@ -185,23 +195,40 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
     (facts.ports, facts.dns, facts.webhook) =
         tokio::join!(probe_ports(&facts), probe_dns(&facts), probe_webhook(&facts));
     if facts.leader.as_ref().is_ok_and(|leader| !leader.is_empty()) {
-        let (calls, empty_targets, gateways, links, envoys, degraded, rebuild, federation, ()) = tokio::join!(
-            fetch_traffic(client, &[]),
-            fetch_evidence(client, EMPTY_TARGETS_PATH, &[]),
-            Box::pin(fetch_evidence(client, GATEWAYS_PATH, &[(PATHS_PARAMETER, "")])),
-            Box::pin(LinkReports::fetch(client)),
-            Box::pin(fetch_problems(client, "")),
-            Box::pin(degraded::fetch(client)),
-            Box::pin(fetch_evidence(client, REBUILD_PATH, &[])),
-            Box::pin(Federation::fetch(client)),
-            entries::retry_if_slow(client, &mut facts.unapplied),
-        );
-        (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
-        (facts.gateways, facts.links, facts.rebuild) = (gateways, links, rebuild);
-        (facts.envoy_problems, facts.degraded) = (envoys, degraded);
-        facts.elsewhere = Box::pin(elsewhere::omit(client, &mut facts)).await;
+        Box::pin(add_leader_facts(client, &mut facts)).await;
     }
     Ok(facts)
+}
+
+/// Without a leader, these requests would wait until their timeout.
+async fn add_leader_facts(client: &Client, facts: &mut DoctorFacts) {
+    let (
+        calls,
+        empty_targets,
+        gateways,
+        links,
+        envoys,
+        degraded,
+        rebuild,
+        federation,
+        security,
+        (),
+    ) = tokio::join!(
+        fetch_traffic(client, &[]),
+        fetch_evidence(client, EMPTY_TARGETS_PATH, &[]),
+        Box::pin(fetch_evidence(client, GATEWAYS_PATH, &[(PATHS_PARAMETER, "")])),
+        Box::pin(LinkReports::fetch(client)),
+        Box::pin(fetch_problems(client, "")),
+        Box::pin(degraded::fetch(client)),
+        Box::pin(fetch_evidence(client, REBUILD_PATH, &[])),
+        Box::pin(Federation::fetch(client)),
+        Box::pin(fetch_evidence(client, SECURITY_PATH, &[])),
+        entries::retry_if_slow(client, &mut facts.unapplied),
+    );
+    (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
+    (facts.gateways, facts.links, facts.rebuild) = (gateways, links, rebuild);
+    (facts.envoy_problems, facts.degraded, facts.security) = (envoys, degraded, security);
+    facts.elsewhere = Box::pin(elsewhere::omit(client, facts)).await;
 }
 
 /// Sends a request and also returns how many seconds the responder's clock is ahead.

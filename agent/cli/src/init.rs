@@ -39,6 +39,9 @@ pub struct InitCommand {
     /// Address of a server for all agents to join; repeatable
     #[arg(long)]
     retry_join: Vec<String>,
+    /// Security profile: consul, or strict for a mesh that several teams share
+    #[arg(long, default_value = "consul", value_parser = ["consul", "strict"])]
+    profile: String,
     /// Directory to create
     dir: PathBuf,
 }
@@ -49,10 +52,10 @@ impl Subcommand for InitCommand {
     const DETAILS: &'static str = "\
 Generates a CA, certificates, a gossip key, tokens and one configuration folder per agent. Agents
 started from these folders use TLS, encrypt gossip, and deny everything that is not allowed by a
-token or an intention.
+token or an intention. The strict profile adds the rules that separate teams, and storage quotas.
 
 Examples:
-  lictor init cluster
+  lictor init -profile strict cluster
   lictor init -servers 3 -retry-join 10.0.0.1 -retry-join 10.0.0.2 -retry-join 10.0.0.3 cluster";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
@@ -178,6 +181,7 @@ impl InitCommand {
                 config["bootstrap_expect"] = self.servers.into();
                 config["default_intention_policy"] = "deny".into();
                 config["connect"] = json!({ "ca_encryption_key_file": CA_ENCRYPTION_KEY_FILE });
+                self.add_profile(&mut config);
                 let text = format!("{ca_encryption}\n");
                 files.push((name.clone(), CA_ENCRYPTION_KEY_FILE.to_owned(), text));
             }
@@ -192,6 +196,17 @@ impl InitCommand {
             files.extend(own.map(|(file, text)| (name.clone(), file.to_owned(), text)));
         }
         Ok(files)
+    }
+
+    fn add_profile(&self, server: &mut serde_json::Value) {
+        if self.profile == "strict" {
+            server["security"] = json!({ "profile": self.profile });
+            // The chart sets the same quotas.
+            server["limits"]["quotas"] = json!({
+                "kv_bytes": 64 << 20, "nodes": 10_000, "services": 100_000, "checks": 100_000,
+                "sessions": 10_000,
+            });
+        }
     }
 
     fn print_next_steps(&self) {

@@ -13,6 +13,7 @@ mod http;
 mod limits;
 mod log;
 mod mesh;
+mod security;
 mod telemetry;
 mod template;
 mod tls;
@@ -131,10 +132,7 @@ pub fn build_with_templates(
     let mut warnings = normalize(&mut source, render)?;
     let server = source.server.unwrap_or(dev);
     let bootstrap_expect = bootstrap::expect(&source, server, dev, &mut warnings)?;
-    let data_dir = source.data_dir.as_deref().filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    if data_dir.is_none() && !dev {
-        return Err(ConfigError::DataDir);
-    }
+    let data_dir = data_dir(&source, dev)?;
     let bind_addr = addresses::ip("bind_addr", source.bind_addr.as_deref(), dev)?;
     let advertised = addresses::advertised(&source, bind_addr, &mut warnings)?;
     let datacenter = datacenter("datacenter", source.datacenter.as_deref(), DEFAULT_DATACENTER)?;
@@ -185,6 +183,7 @@ pub fn build_with_templates(
         check_output: checks::output(&source)?,
         check_dialing: checks::dialing(&source)?,
         connect: mesh::connect(&source, &auto_encrypt, &acl, &mut warnings)?,
+        security: security::build(&source.security, server, &acl, &mut warnings)?,
         kubernetes: mesh::kubernetes(source.kubernetes.as_ref(), &acl)?,
         acl,
         tls: tls::build(&source, server, &auto_encrypt)?,
@@ -208,6 +207,11 @@ pub fn build_with_templates(
     };
     addresses::check_port_conflicts(&config)?;
     Ok(mesh::with_secondary_ca_warnings(mesh::with_primary_only_warning(config)))
+}
+
+fn data_dir(source: &Source, dev: bool) -> Result<Option<PathBuf>, ConfigError> {
+    let path = source.data_dir.as_deref().filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    if path.is_none() && !dev { Err(ConfigError::DataDir) } else { Ok(path) }
 }
 
 /// Evaluates address templates and replaces unusable values. Returns the warnings so far.

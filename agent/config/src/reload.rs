@@ -89,7 +89,7 @@ fn top_level(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
             node_meta, locality, domain, alt_domain, tagged_addresses, queries, session_ttl_min,
             translate_wan_addrs, sidecar_ports, expose_ports, dns, services, checks, watches,
             enable_local_script_checks, enable_remote_script_checks, disable_remote_exec,
-            check_update_interval, check_output, check_dialing,
+            check_update_interval, check_output, check_dialing, security,
             leave_on_terminate, skip_leave_on_interrupt, enable_debug, ui,
             // Command-line flags, which cannot change, and metadata about the load itself.
             dev, pretty_json, sources, warnings,

@@ -24,6 +24,7 @@ use lictor_api::{
         catalog::Locality,
         config_entry::ConfigEntry,
         connect::BuiltinCaConfig,
+        security::SecuritySettings,
     },
     watch::Plan,
 };
@@ -137,6 +138,8 @@ pub struct RuntimeConfig {
     pub acl: Acl,
     /// Service mesh settings. `key: connect, default_intention_policy`
     pub connect: Connect,
+    /// The profile that this server stores as the leader. `key: security`
+    pub security: Option<SecuritySettings>,
     /// TLS for server RPC, HTTPS and gRPC. `key: tls` and its legacy aliases
     pub tls: Tls,
     /// Automatic TLS certificates for client agents. `key: auto_encrypt`

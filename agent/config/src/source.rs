@@ -27,6 +27,7 @@ mod legacy;
 mod limits;
 mod listen;
 mod mesh;
+mod security;
 mod telemetry;
 mod tls;
 mod ui;
@@ -45,6 +46,7 @@ pub use listen::{Addresses, Ports};
 pub use mesh::{
     CaConfigSource, ConfigEntriesSource, ConnectSource, KubernetesSource, VaultAuthMethodSource,
 };
+pub use security::SecuritySource;
 pub use telemetry::TelemetrySource;
 pub use tls::{TlsFiles, TlsSource};
 pub use ui::UiSource;
@@ -540,6 +542,8 @@ section! {
                 default: "`acl.default_policy`", bounds: "`allow` or `deny`", reload: Live,
                 example: r#""deny""#
             },
+            /// The rules that separate teams.
+            security: SecuritySource { block },
             /// Kubernetes integration.
             kubernetes: Option<KubernetesSource> { block },
             /// TLS for server RPC, HTTPS and gRPC.

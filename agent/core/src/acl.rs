@@ -70,6 +70,9 @@ pub enum PermissionDenied {
     /// The caller used a credential other than an ACL token.
     #[error("Permission denied: provided token lacks permission {0}")]
     Other(String),
+    /// The ACL rules allow the request, but a rule of the security profile does not.
+    #[error("Permission denied: {0}")]
+    Profile(String),
 }
 
 impl Caller {
@@ -121,6 +124,11 @@ impl Caller {
             || self.may(&Access::Mesh { write: false })
                 && self.may_read_all(Resource::Service)
                 && self.may_read_all(Resource::Intention)
+    }
+
+    /// Returns whether only a rule for a part of `name`, such as a team's prefix, lets the caller write it.
+    pub fn writes_only_by_prefix(&self, resource: Resource, name: &str) -> bool {
+        self.permissions.writes_only_by_prefix(resource, name)
     }
 
     /// Returns whether both callers have identical permissions.

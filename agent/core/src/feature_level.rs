@@ -121,6 +121,8 @@ pub const SESSION_CHECKS_LEVEL: u32 = 17;
 pub const WRITTEN_TENANCY_LEVEL: u32 = 17;
 /// The feature level from which a cluster records that its data was imported from Consul.
 pub const CONSUL_ORIGIN_LEVEL: u32 = 17;
+/// The feature level that adds the security profile.
+pub const SECURITY_PROFILE_LEVEL: u32 = 17;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

@@ -34,6 +34,7 @@ use lictor_api::{
         gateway_api::RecordChanges,
         kubernetes::RouteChanges,
         replication::DETACH_COMMAND,
+        security::SecuritySettings,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -41,7 +42,8 @@ use serde::{Deserialize, Serialize};
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
     feature_level::{
-        ACL_AND_CLUSTER_ID_LEVEL, CONSUL_ORIGIN_LEVEL, PREPARED_QUERY_LEVEL, SERVICE_ROUTES_LEVEL,
+        ACL_AND_CLUSTER_ID_LEVEL, CONSUL_ORIGIN_LEVEL, PREPARED_QUERY_LEVEL,
+        SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL,
     },
     msgpack::{self, DecodeError},
     state::{
@@ -108,6 +110,7 @@ pub enum Command {
     Replication(Box<ReplicationCommand>),
     /// Update and remove the records of the Kubernetes Gateway API.
     GatewayRecords(Box<RecordChanges>),
+    SetSecurityProfile(SecuritySettings),
 }
 
 /// Result of a command.
@@ -247,6 +250,7 @@ impl Command {
             Self::Acl(_) => ACL_AND_CLUSTER_ID_LEVEL,
             Self::Claim(command) => command.feature_level(),
             Self::PreparedQuery(_) => PREPARED_QUERY_LEVEL,
+            Self::SetSecurityProfile(_) => SECURITY_PROFILE_LEVEL,
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
             Self::ObservedCalls(command) => command.feature_level(),
             Self::Restore(RestoreCommand::RecordConsulOrigin) => CONSUL_ORIGIN_LEVEL,
@@ -326,6 +330,9 @@ pub fn apply(
         Command::Acl(command) => acl::apply(state, change, command),
         Command::Claim(command) => claim::apply(state, change, command),
         Command::Cluster(command) => cluster::apply(state, change, &command),
+        Command::SetSecurityProfile(settings) => {
+            cluster::set_security_profile(state, change, settings)
+        }
         Command::PreparedQuery(command) => prepared_query::apply(state, change, command),
         Command::VirtualAddress(command) => virtual_address::apply(state, change, command),
         Command::ServiceRoutes(changes) => service_route::apply(state, change, *changes),

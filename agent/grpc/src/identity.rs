@@ -21,6 +21,7 @@ use lictor_core::{
     state::{State, Topic, WatchSet},
 };
 use lictor_http::Peer;
+use lictor_mesh::security::{check_certificate, links::grants_server_certificate};
 use lictor_node::Agent;
 use lictor_runtime::log_throttle::LogThrottle;
 use lictor_server::rebuild::StartupCheck;
@@ -79,7 +80,7 @@ pub(super) async fn identify(
         }
         None => return identify_by_acl_token(agent, metadata, peer).await,
     };
-    match kubernetes.identify(token).await {
+    match kubernetes.identify(token, peer.and_then(Peer::ip)).await {
         Ok(identity) => match identity.pod.clone() {
             Some(pod) => match agent.wait_for_startup_check(StartupCheck::Done).await {
                 Ok(()) => Ok(Requester::Pod { identity, pod }),
@@ -103,7 +104,7 @@ pub(super) async fn identify(
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AuthorizedService {
     pub(super) name: String,
-    /// Whether the caller is a terminating gateway's pod, and has the name only through a link.
+    /// Whether the caller is a terminating gateway, and has the name only through a link.
     pub(super) is_linked: bool,
 }
 
@@ -119,9 +120,13 @@ pub(super) async fn authorized_service(
     requested: &str,
 ) -> Result<AuthorizedService, Status> {
     match requester {
-        Requester::Other(..) => {
-            authorize(agent, requester, requested)?;
-            Ok(AuthorizedService { name: requested.to_owned(), is_linked: false })
+        Requester::Other(_, caller) => {
+            let is_linked = !caller.may(&Access::Leaf { service: requested })
+                && grants_server_certificate(&agent.store.snapshot(), caller, requested);
+            if !is_linked {
+                authorize_certificate(agent, requester, requested)?;
+            }
+            Ok(AuthorizedService { name: requested.to_owned(), is_linked })
         }
         Requester::Pod { identity, pod } => {
             let service = wait_for_registration(agent, identity, pod, |owner, state| {
@@ -192,6 +197,21 @@ pub(super) fn authorize(
     let caller = agent.acl.revalidate(credential, caller).map_err(|error| denied(&error))?;
     caller.authorize(&Access::Leaf { service }).map_err(|error| denied(&error))?;
     Ok(Some(caller))
+}
+
+/// Like [`authorize`], and also applies the security profile. A stream needs only [`authorize`], so
+/// that a proxy with a valid certificate still gets new intentions.
+pub(super) fn authorize_certificate(
+    agent: &Agent,
+    requester: &Requester,
+    service: &str,
+) -> Result<(), Status> {
+    let Some(caller) = authorize(agent, requester, service)? else { return Ok(()) };
+    let violations = check_certificate(&agent.store.snapshot(), &caller, service);
+    agent
+        .violations
+        .enforce(&caller, violations)
+        .map_err(|it| Status::permission_denied(it.to_string()))
 }
 
 /// Authenticates the caller by the ACL token in the request metadata.

@@ -163,6 +163,7 @@ impl TestAgent {
             allows_no_identity: false,
             supports_gateways: true,
             supports_sni: true,
+            supports_address_guard: true,
         };
         Ok(self.client.clone().watch(request).await?.into_inner())
     }

@@ -25,6 +25,7 @@ use lictor_core::{
     feature_level::PLAINTEXT_CALLS_LEVEL,
     state::{WatchSet, catalog::fold},
 };
+use lictor_mesh::security::links::grants_server_certificate;
 use lictor_node::Agent;
 use lictor_runtime::accept::Slot;
 use lictor_server::{Server, traffic::RoundParticipant};
@@ -182,7 +183,10 @@ impl ReportStream {
                 });
             is_linked
                 && is_service_name(name)
-                && caller.as_ref().is_none_or(|it| it.may(&Access::Leaf { service: name }))
+                && caller.as_ref().is_none_or(|it| {
+                    it.may(&Access::Leaf { service: name })
+                        || grants_server_certificate(&state, it, name)
+                })
         };
         report.series.truncate(MAX_SERIES_PER_REPORT);
         report.series.retain(|series| {

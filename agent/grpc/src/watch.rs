@@ -154,6 +154,14 @@ impl Watch {
         identity::authorize(&self.agent, &self.requester, self.target.subject().service()).map(drop)
     }
 
+    pub(super) fn authorize_certificate(&self) -> Result<(), Status> {
+        identity::authorize_certificate(
+            &self.agent,
+            &self.requester,
+            self.target.subject().service(),
+        )
+    }
+
     /// Compiles the configuration after each change, until `encode` returns an update. Cancel safe.
     ///
     /// # Errors
@@ -246,6 +254,7 @@ impl Watch {
             supports_authorization_body: self.request.supports_authorization_body,
             supports_namespace_wildcards: self.request.supports_namespace_wildcards,
             supports_sni: self.request.supports_sni,
+            supports_address_guard: self.request.supports_address_guard,
             node: self.target.node(),
             viewer: viewer.as_ref(),
             remote: Some(&remote),
@@ -264,7 +273,7 @@ impl Watch {
         let is_current = || Arc::ptr_eq(&remote, &self.remote_services.snapshot());
         self.upstream_inputs.follow_with(upstream_topics, state, is_current);
         let Some(upstreams) = upstreams else { return Ok(None) };
-        self.remote_services.lease(&mut self.leases, &upstreams.remote_services);
+        self.remote_services.lease(&mut self.leases, subject.service(), &upstreams.remote_services);
         let omits_rules = upstreams.omits_http_rules || config.iter().any(|it| it.omits_http_rules);
         if omits_rules && !std::mem::replace(&mut self.has_logged_omitted_rules, true) {
             tracing::warn!(

@@ -25,6 +25,7 @@ mod prepared_query;
 pub(crate) mod rebuild;
 mod remote_mesh;
 mod routes;
+mod security;
 mod service_route;
 mod session;
 mod snapshot;

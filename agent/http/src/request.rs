@@ -9,7 +9,7 @@ use lictor_api::{
     Secret,
     limits::{self, LimitExceeded, Names},
     query::{Consistency, QueryOptions},
-    types::acl::ANONYMOUS_SECRET,
+    types::{acl::ANONYMOUS_SECRET, security::Violation},
     wire,
 };
 use lictor_cluster::{
@@ -121,6 +121,15 @@ impl Context {
         Ok(self.caller()?.authorize(access)?)
     }
 
+    /// Applies the security profile to a request that the caller's ACL rules allow.
+    pub(super) fn enforce(
+        &self,
+        check: impl FnOnce(&Caller) -> Vec<Violation>,
+    ) -> Result<(), HttpError> {
+        let Some(caller) = self.viewer()? else { return Ok(()) };
+        Ok(self.agent.violations.enforce(&caller, check(&caller))?)
+    }
+
     /// Checks that the caller has `agent:read` or `agent:write` on this agent.
     pub fn authorize_agent(&self, write: bool) -> Result<(), HttpError> {
         self.authorize(&Access::Agent { node: &self.agent.local.node().name, write })
@@ -225,7 +234,7 @@ async fn authenticate_caller(
     }
     let shown = request.token().filter(|token| !token.is_empty());
     if let (Some(kubernetes), Some(token)) = (&agent.kubernetes, shown)
-        && Box::pin(kubernetes.is_operator(token)).await?
+        && Box::pin(kubernetes.is_operator(token, request.peer.ip())).await?
     {
         return Ok((Credential::Verified, acl::operator()));
     }

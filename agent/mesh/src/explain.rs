@@ -51,12 +51,14 @@ pub use self::{
 };
 use crate::{
     chain::{self, CompiledChain, Location},
+    gateway::RefusedTargets,
     intention::DefaultPolicies,
     mesh_gateway::target_mode,
     normalization::request_normalization,
     proxy::{RequestHandling, ext_authz_extensions},
     remote::RemoteMesh,
     routing::{compile_routes, tcp_route},
+    security::links::find_total_refusal,
     targets::{Catalogs, ResolvedTarget, is_selective},
 };
 
@@ -152,10 +154,10 @@ pub fn explain_routes(
         Resolution::Chain => {
             return match GatewayView::find(state, query.viewer, query.source) {
                 Some(view) => explain_gateway_routes(state, query, view),
-                None => explain_chain(state, query, ""),
+                None => explain_chain(state, query, "", RefusedTargets::new()),
             };
         }
-        Resolution::ChainIn(_) => return explain_chain(state, query, ""),
+        Resolution::ChainIn(_) => return explain_chain(state, query, "", RefusedTargets::new()),
         Resolution::PreparedQuery { query: prepared, .. } => catalogs.resolve_query(prepared),
         Resolution::Direct => {
             vec![catalogs.resolve(None, query.destination, |it| it.status != CheckStatus::Critical)]
@@ -185,7 +187,12 @@ fn explain_gateway_routes(
         let healthy = stage.ready_endpoints.filter(|_| sees_all_nodes);
         explain_outside_backend(query.destination, stage.protocol_override != "tcp", healthy)
     } else {
-        explain_chain(state, forwarded, stage.protocol_override)?
+        explain_chain(
+            state,
+            forwarded,
+            stage.protocol_override,
+            view.refused_targets(query.destination),
+        )?
     };
     if let Some(ready) = stage.ready_endpoints {
         count_identity_only_pods(state, &mut explanation, query.destination, ready);
@@ -226,6 +233,7 @@ fn explain_chain(
     state: &State,
     query: RouteQuery<'_>,
     protocol_override: &str,
+    refused: RefusedTargets,
 ) -> Result<RouteExplanation, InvalidEntry> {
     let entries = &state.config_entries;
     let remote_start = match query.resolution {
@@ -240,7 +248,7 @@ fn explain_chain(
     let chain = chain::compile(entries, query.destination, location, &overrides)?;
     let routes = compile_routes(entries, &chain)
         .map_or_else(|| vec![tcp_route(&chain)], |compiled| compiled.routes);
-    let mut explainer = RouteExplainer::new(state, query);
+    let mut explainer = RouteExplainer { refused, ..RouteExplainer::new(state, query) };
     let routes =
         explainer.explain_selected(&chain, &routes).map_err(|error| InvalidEntry::Rule(error.0))?;
     Ok(RouteExplanation {
@@ -260,13 +268,22 @@ struct RouteExplainer<'a> {
     targets_left: usize,
     is_truncated: bool,
     shadowed_route: String,
+    refused: RefusedTargets,
 }
 
 impl<'a> RouteExplainer<'a> {
     fn new(state: &'a State, query: RouteQuery<'a>) -> Self {
         let (targets_left, shadowed_route) = (MAX_LISTED_TARGETS, String::new());
         let source_mode = query.source_mode(state);
-        Self { state, query, source_mode, targets_left, is_truncated: false, shadowed_route }
+        Self {
+            state,
+            query,
+            source_mode,
+            targets_left,
+            is_truncated: false,
+            shadowed_route,
+            refused: RefusedTargets::new(),
+        }
     }
 
     /// Explains the route that the request takes, or all routes if there is no request.
@@ -431,7 +448,16 @@ impl<'a> RouteExplainer<'a> {
             ..Default::default()
         });
         let is_visible = is_readable && finder.sees_all_nodes() && !path.is_hidden;
+        let refusal = self.refused.get(&service).cloned().or_else(|| {
+            find_total_refusal(self.state, &service).filter(|_| is_visible && datacenter.is_empty())
+        });
+        let refusal = refusal.map(|it| PathProblem {
+            problem: format!("{} (security rule {})", it.problem, it.rule),
+            fix: it.fix,
+            ..Default::default()
+        });
         let (healthy, problem) = match path.problem {
+            _ if refusal.is_some() => (Some(0), refusal),
             // Without data from the datacenter, the count reveals nothing about its nodes.
             _ if remote_problem.is_some() && !resolved.is_stale => (Some(0), remote_problem),
             Some(problem) if is_visible => (Some(0), Some(problem)),

@@ -6,6 +6,7 @@ mod api_routes;
 mod builder;
 mod catalog;
 mod exports;
+mod guards;
 mod host_table;
 mod ingress_routes;
 pub(crate) mod kubernetes;
@@ -21,7 +22,8 @@ use std::collections::BTreeSet;
 use lictor_api::types::{
     catalog::ServiceKind,
     config_entry::{
-        API_GATEWAY, ApiGateway, HTTP_ROUTE, INGRESS_GATEWAY, IngressGateway, TCP_ROUTE,
+        API_GATEWAY, ApiGateway, ConfigEntry, HTTP_ROUTE, INGRESS_GATEWAY, IngressGateway,
+        TCP_ROUTE,
     },
 };
 use lictor_core::{
@@ -38,9 +40,11 @@ pub use self::{
     status::{has_status, watch_status, with_status, with_visible_status},
 };
 pub(crate) use self::{
+    guards::{Guards, Refusal, RefusedTargets},
     model::{Backend, ServiceBackend},
     tls::MESH_CERTIFICATE,
 };
+use crate::routing::has_chain;
 
 /// Compiles the listeners and routes of the gateway `name`, and adds what they depend on to
 /// `topics`. The result is not filtered by ACLs.
@@ -104,4 +108,44 @@ pub fn backend_services(state: &State, kind: ServiceKind, name: &str) -> BTreeSe
     let backends = routes(state, &mut WatchSet::default(), kind, name).backends.into_values();
     let in_mesh = backends.filter(|it| it.rejection.is_none() && !it.is_outside_mesh());
     in_mesh.map(|backend| backend.service).collect()
+}
+
+pub(crate) fn all_gateways(state: &State) -> Vec<(ServiceKind, &str)> {
+    let is_kubernetes = |name: &&str| pod_gateway(state, name).is_some();
+    let entries = |kind: &'static str| state.config_entries.list(kind).map(|entry| entry.name());
+    let of_pods = state.catalog.service_names().map(|name| name.as_str()).filter(is_kubernetes);
+    let api = entries(API_GATEWAY).filter(|name| !is_kubernetes(name)).chain(of_pods);
+    let ingress = entries(INGRESS_GATEWAY).map(|name| (ServiceKind::IngressGateway, name));
+    api.map(|name| (ServiceKind::ApiGateway, name)).chain(ingress).collect()
+}
+
+/// Returns the [`Guards::refusals`] of all gateways.
+pub(crate) fn all_refusals(state: &State) -> impl Iterator<Item = Refusal> {
+    all_gateways(state).into_iter().flat_map(|(kind, name)| {
+        let topics = &mut WatchSet::default();
+        Guards::new(name, &routes(state, topics, kind, name)).refusals(state, topics)
+    })
+}
+
+/// Returns the refusals in which a routing entry, a route or a gateway's entry has a part.
+pub(crate) fn refusals_with(state: &State, entry: &ConfigEntry) -> Vec<Refusal> {
+    let is_named = |name: &str| name.eq_ignore_ascii_case(entry.name());
+    if let Some(route) = RouteEntry::of(entry) {
+        // Most routes need no compilation of the gateways.
+        let entries = &state.config_entries;
+        let mut chained = route.services();
+        chained
+            .retain(|it| has_chain(entries, it) || entries.entries_routing_to(it).next().is_some());
+        let is_own = |name: &str| chained.iter().any(|it| it.eq_ignore_ascii_case(name));
+        if !chained.is_empty() {
+            return all_refusals(state)
+                .filter(|it| is_own(&it.backend) || is_own(&it.guardian))
+                .collect();
+        }
+    } else if matches!(entry.kind(), API_GATEWAY | INGRESS_GATEWAY) {
+        return all_refusals(state).filter(|it| is_named(&it.gateway)).collect();
+    } else if !entry.destinations().is_empty() {
+        return all_refusals(state).filter(|it| is_named(&it.source)).collect();
+    }
+    Vec::new()
 }

@@ -9,12 +9,14 @@
 
 mod default_policy;
 mod new_names;
+mod proxy_names;
 mod request;
 mod row;
 mod validate;
 
 pub use default_policy::DefaultPolicies;
 pub(crate) use new_names::unlisted_names;
+pub(crate) use proxy_names::denied_proxy_name;
 pub use request::{RequestDecision, compile_request_rules, decide_request};
 pub(crate) use request::{convert_permissions, convert_request_rules};
 pub use row::IntentionRef;
@@ -186,7 +188,19 @@ pub(crate) fn find_deciding_intention<'a>(
     destination: &str,
 ) -> Option<IntentionRef<'a>> {
     let mut stored = patterns_matching(destination).filter_map(|it| entries.intentions_for(&it));
-    stored.find_map(|entry| patterns_matching(source).find_map(|it| IntentionRef::find(entry, &it)))
+    stored.find_map(|entry| find_in_entry(entries, entry, source, destination))
+}
+
+fn find_in_entry<'a>(
+    entries: &ConfigEntries,
+    entry: &'a ServiceIntentions,
+    source: &str,
+    destination: &str,
+) -> Option<IntentionRef<'a>> {
+    patterns_matching(source).find_map(|it| {
+        IntentionRef::find(entry, &it)
+            .or_else(|| proxy_names::find_denial(entries, destination, entry, &it))
+    })
 }
 
 /// Like [`find_deciding_intention`], but also denies [`unlisted_names`], as sidecars do.
@@ -199,7 +213,7 @@ pub(crate) fn find_enforced_intention<'a>(
     let mut stored = patterns_matching(destination).filter_map(|it| entries.intentions_for(&it));
     stored.find_map(|entry| {
         new_names::find_denial(state, entry, source)
-            .or_else(|| patterns_matching(source).find_map(|it| IntentionRef::find(entry, &it)))
+            .or_else(|| find_in_entry(entries, entry, source, destination))
     })
 }
 

@@ -27,6 +27,7 @@ pub mod qualification;
 pub mod rebuild;
 pub mod remote;
 pub mod routing;
+pub mod security;
 pub mod security_records;
 pub mod server_name;
 pub mod stream;

@@ -180,6 +180,8 @@ pub struct CompileOptions<'a> {
     pub supports_namespace_wildcards: bool,
     /// Whether the proxy's version can use terminating gateways and mesh gateways.
     pub supports_sni: bool,
+    /// Whether a terminating gateway's version can refuse local addresses.
+    pub supports_address_guard: bool,
     /// The catalog node of a registered proxy. The node may supply the proxy's locality.
     pub node: Option<&'a str>,
     /// The caller whose ACL permissions decide which endpoints are included. `None` includes all

@@ -2,7 +2,10 @@
 //!
 //! The server subscribes to each service once, and all of its proxies share the result.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use imbl::OrdMap;
 use lictor_api::{
@@ -182,28 +185,46 @@ impl PartialEq for Versioned {
 /// A server subscribes to them before any proxy asks. A failover then needs no WAN round trip.
 pub fn resolver_targets(entries: &ConfigEntries, own: &str, limit: usize) -> BTreeSet<RemoteKey> {
     let own = fold(own);
-    let mut found = BTreeSet::new();
+    let (mut found, mut seen) = (BTreeSet::new(), BTreeSet::new());
     // Every resolver is a starting point, so a step that stays local needs no further search.
-    for entry in entries.list(SERVICE_RESOLVER) {
-        let mut pending = vec![RemoteKey::new(&own, entry.name())];
-        while let Some(from) = pending.pop() {
-            for to in next_targets(entries, &from).into_iter().filter(|to| *to.datacenter != own) {
-                if found.len() >= limit {
-                    return found;
-                }
-                if found.insert(to.clone()) {
-                    pending.push(to);
-                }
+    let start =
+        |name| TargetSearch { sources: vec![RemoteKey::new(&own, name)], targets: <_>::default() };
+    let mut searches =
+        VecDeque::from_iter(entries.list(SERVICE_RESOLVER).map(|it| start(it.name())));
+    // The resolvers take turns, so the limit cuts off only those with the most targets.
+    for _ in 0..limit * MAX_STEPS_PER_TARGET {
+        let Some(mut search) = searches.pop_front().filter(|_| found.len() < limit) else { break };
+        let Some(to) = search.next(entries) else { continue };
+        if *to.datacenter != own && seen.insert(to.clone()) {
+            // A service that is redirected to another one provides no endpoints itself.
+            if redirect(entries, &to).is_none_or(|it| it == to) {
+                // A registration can select a mesh gateway mode, so the entries do not tell who needs gateways.
+                let keys = [to.clone(), RemoteKey::mesh_gateways(&to.datacenter)];
+                found.extend(keys.into_iter().take(limit - found.len()));
             }
+            search.sources.push(to);
         }
+        searches.push_back(search);
     }
-    // A service that is redirected to another one provides no endpoints itself.
-    found.retain(|key| redirect(entries, key).is_none_or(|to| to == *key));
-    // A registration can select a mesh gateway mode, so the entries do not tell who needs gateways.
-    let gateways =
-        BTreeSet::from_iter(found.iter().map(|it| RemoteKey::mesh_gateways(&it.datacenter)));
-    found.extend(gateways.into_iter().take(limit - found.len()));
     found
+}
+
+/// A failover list is read again from each of its datacenters, so the search is quadratic.
+const MAX_STEPS_PER_TARGET: usize = 64;
+
+/// The remaining search from one resolver.
+struct TargetSearch {
+    sources: Vec<RemoteKey>,
+    targets: std::vec::IntoIter<RemoteKey>,
+}
+
+impl TargetSearch {
+    fn next(&mut self, entries: &ConfigEntries) -> Option<RemoteKey> {
+        while self.targets.as_slice().is_empty() {
+            self.targets = next_targets(entries, &self.sources.pop()?).into_iter();
+        }
+        self.targets.next()
+    }
 }
 
 fn redirect(entries: &ConfigEntries, from: &RemoteKey) -> Option<RemoteKey> {

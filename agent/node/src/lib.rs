@@ -50,7 +50,9 @@ mod kubernetes;
 pub mod pools;
 mod rebuild;
 pub mod response_cache;
+mod security_profile;
 pub mod security_warnings;
+pub mod violations;
 
 pub use pools::{PoolError, Pools};
 pub use rebuild::IncompleteState;
@@ -96,6 +98,7 @@ pub struct Agent {
     pub requests: mpsc::Sender<Request>,
     /// Notifies subscribers after each configuration reload.
     pub reloaded: watch::Sender<()>,
+    pub violations: violations::Violations,
     /// The JSON of the entry when a client agent last connected an Envoy to a server.
     pub saved_proxy_defaults: ArcSwapOption<Vec<u8>>,
 }

@@ -29,6 +29,7 @@ mod remote;
 pub mod remote_services;
 pub mod replication;
 pub mod scale_down;
+mod security_profile;
 pub mod sessions;
 pub mod sidecar_reports;
 pub mod snapshots;
@@ -547,6 +548,7 @@ fn command_latency_metric(command: &Command) -> Option<&'static Sample> {
         | Command::ObservedCalls(_)
         | Command::Replication(_)
         | Command::VirtualAddress(_)
+        | Command::SetSecurityProfile(_)
         | Command::ServiceRoutes(_) => None,
     }
 }

@@ -6,6 +6,7 @@
 //! INVARIANT: a service has one subscription, however many proxies use it.
 
 mod follower;
+mod shares;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,8 +23,10 @@ use lictor_store::Subscription;
 use lictor_telemetry::metrics;
 use lictor_transport::connections::MAX_STREAMS;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use follower::Followers;
+use shares::{Holder, Holders, select_evictions};
 
 /// Maximum number of subscriptions that only upstreams and prepared queries need. Workloads choose
 /// these names, so they must not use up the subscriptions of resolvers.
@@ -63,15 +66,18 @@ struct Subscriptions {
 }
 
 struct OpenSubscription {
-    /// Each holder of a clone keeps the subscription open.
-    users: Arc<()>,
+    holders: Holders,
     last_used: Instant,
     tasks: Tasks,
 }
 
 /// Keeps the subscriptions of one proxy open.
 #[derive(Debug, Default)]
-pub struct Leases(Vec<(RemoteKey, Arc<()>)>);
+pub struct Leases {
+    holder: Holder,
+    /// A token is cancelled when its subscription gives way to another service.
+    held: Vec<(RemoteKey, CancellationToken)>,
+}
 
 impl RemoteServices {
     /// `queries` provides the state, the connections and the distances between datacenters.
@@ -91,37 +97,67 @@ impl RemoteServices {
         self.followers.snapshot()
     }
 
-    /// Makes `leases` hold exactly the services in `wanted`, and subscribes to new ones.
-    pub fn lease(&self, leases: &mut Leases, wanted: &BTreeSet<RemoteKey>) {
-        if !leases.0.iter().map(|(key, _)| key).eq(wanted) {
-            self.lease_up_to(MAX_REQUESTED, leases, wanted);
+    /// Makes `leases` hold the subscriptions in `wanted` for a proxy of `service`, within its share.
+    pub fn lease(&self, leases: &mut Leases, service: &str, wanted: &BTreeSet<RemoteKey>) {
+        if leases.held.iter().filter(|it| !it.1.is_cancelled()).map(|it| &it.0).eq(wanted) {
+            return;
+        }
+        let mut subscriptions = self.subscriptions();
+        *leases = Leases { holder: Arc::new(service.to_ascii_lowercase()), held: Vec::new() };
+        let missing = self.lease_up_to(MAX_REQUESTED, &mut subscriptions, leases, wanted);
+        if missing.is_empty() {
+            return;
+        }
+        let pool = subscriptions.open.iter().filter(|it| !subscriptions.configured.contains(it.0));
+        let pool = pool.map(|(key, it)| (key, &it.holders));
+        // Former targets of resolvers can have filled the pool beyond its size.
+        let limit = subscriptions.requested();
+        for key in select_evictions(pool, &leases.holder, missing.len()) {
+            subscriptions.open.remove(&key).inspect(|it| self.close(&key, it));
+            self.queries.store.wake(Topic::Connect(key.service));
+        }
+        let missing = self.lease_up_to(limit, &mut subscriptions, leases, &missing);
+        leases.held.sort_by(|a, b| a.0.cmp(&b.0));
+        if let Some(key) = missing.first()
+            && self.limit_warnings.add("requested", Instant::now().into_std()).is_some()
+        {
+            tracing::warn!(
+                caller = service,
+                service = key.service.as_str(),
+                datacenter = &*key.datacenter,
+                "upstreams name more than {MAX_REQUESTED} services in other datacenters, and the \
+                 caller has its share, so this one gets no endpoints; remove unused upstreams, or \
+                 use a resolver"
+            );
         }
     }
 
-    fn lease_up_to(&self, limit: usize, leases: &mut Leases, wanted: &BTreeSet<RemoteKey>) {
-        let mut subscriptions = self.subscriptions();
-        leases.0.clear();
+    /// Returns the services that do not fit.
+    fn lease_up_to(
+        &self,
+        limit: usize,
+        subscriptions: &mut Subscriptions,
+        leases: &mut Leases,
+        wanted: &BTreeSet<RemoteKey>,
+    ) -> BTreeSet<RemoteKey> {
+        let mut missing = BTreeSet::new();
         for key in wanted {
             if subscriptions.open.contains_key(key) || subscriptions.requested() < limit {
-                leases.0.push((key.clone(), self.open(&mut subscriptions, key)));
-            } else if limit == MAX_REQUESTED
-                && self.limit_warnings.add("requested", Instant::now().into_std()).is_some()
-            {
-                tracing::warn!(
-                    service = key.service.as_str(),
-                    datacenter = &*key.datacenter,
-                    "upstreams name more than {MAX_REQUESTED} services in other datacenters, so \
-                     this one gets no endpoints; remove unused upstreams, or use a resolver"
-                );
+                let subscription = self.open(subscriptions, key);
+                subscription.holders.add(&leases.holder);
+                leases.held.push((key.clone(), subscription.tasks.shutdown().clone()));
+            } else {
+                missing.insert(key.clone());
             }
         }
+        missing
     }
 
     /// Subscribes to `wanted`, and waits briefly for the first response about each service. The
     /// caller must have authorized the request.
     pub async fn load(&self, wanted: &BTreeSet<RemoteKey>) -> Arc<RemoteMesh> {
         let mut leases = Leases::default();
-        self.lease_up_to(MAX_INSPECTED, &mut leases, wanted);
+        self.lease_up_to(MAX_INSPECTED, &mut self.subscriptions(), &mut leases, wanted);
         let topics = WatchSet::from(Topic::Mesh);
         let loaded = async {
             loop {
@@ -129,7 +165,7 @@ impl RemoteServices {
                 let is_loading = |(key, _): &(RemoteKey, _)| {
                     matches!(remote.get(key), RemoteService::Unavailable(RemoteProblem::Loading))
                 };
-                if !leases.0.iter().any(is_loading) {
+                if !leases.held.iter().any(is_loading) {
                     return;
                 }
                 waiter.changed().await;
@@ -176,7 +212,7 @@ impl RemoteServices {
             );
         }
         let mut subscriptions = self.subscriptions();
-        configured.iter().for_each(|key| drop(self.open(&mut subscriptions, key)));
+        configured.iter().for_each(|key| _ = self.open(&mut subscriptions, key));
         subscriptions.configured = configured;
     }
 
@@ -195,11 +231,10 @@ impl RemoteServices {
         let Subscriptions { open, configured } = &mut *subscriptions;
         let now = Instant::now();
         open.retain(|key, subscription| {
-            if Arc::strong_count(&subscription.users) > 1 || configured.contains(key) {
+            if !subscription.holders.is_empty() || configured.contains(key) {
                 subscription.last_used = now;
             } else if now - subscription.last_used >= idle_timeout {
-                subscription.tasks.shutdown().cancel();
-                self.followers.update(|remote| remote.remove(key));
+                self.close(key, subscription);
                 return false;
             }
             true
@@ -208,16 +243,25 @@ impl RemoteServices {
         metrics::MESH_REMOTE_SERVICES.set(Some(open.len() as f64));
     }
 
-    fn open(&self, subscriptions: &mut Subscriptions, key: &RemoteKey) -> Arc<()> {
+    fn close(&self, key: &RemoteKey, subscription: &OpenSubscription) {
+        subscription.tasks.shutdown().cancel();
+        self.followers.update(|remote| remote.remove(key));
+    }
+
+    fn open<'a>(
+        &self,
+        subscriptions: &'a mut Subscriptions,
+        key: &RemoteKey,
+    ) -> &'a mut OpenSubscription {
+        let count = subscriptions.open.len();
         let subscription = subscriptions.open.entry(key.clone()).or_insert_with(|| {
+            metrics::MESH_REMOTE_SERVICES.set(Some((count + 1) as f64));
             let tasks = self.tasks.group();
             self.followers.start(key.clone(), &tasks);
-            OpenSubscription { users: Arc::default(), last_used: Instant::now(), tasks }
+            OpenSubscription { holders: Holders::default(), last_used: Instant::now(), tasks }
         });
         subscription.last_used = Instant::now();
-        let users = subscription.users.clone();
-        metrics::MESH_REMOTE_SERVICES.set(Some(subscriptions.open.len() as f64));
-        users
+        subscription
     }
 
     fn subscriptions(&self) -> MutexGuard<'_, Subscriptions> {

@@ -75,6 +75,9 @@
 {{- with include "lictor.caBackupSecret" . }}
 {{- $_ := set $config.kubernetes "ca_backup_secret" . }}
 {{- end }}
+{{- if and (include "lictor.isStrict" .) (not (include "lictor.isSecondary" .)) }}
+{{- $_ := set $config "security" (dict "profile" "strict") }}
+{{- end }}
 {{- if .Values.server.identifyCallers }}
 {{- $_ := set $config.kubernetes "identify_callers" true }}
 {{- end }}

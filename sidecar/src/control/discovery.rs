@@ -330,6 +330,7 @@ pub(super) fn request(
         supports_namespace_wildcards: true,
         supports_gateways: true,
         supports_sni: true,
+        supports_address_guard: true,
         allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
     }
 }

@@ -81,6 +81,7 @@ pub(crate) struct LinkedService {
     pub(crate) policy: Policy,
     pub(crate) tls: Option<v1::OriginTls>,
     pub(crate) rewrites_host: bool,
+    pub(crate) refuses_local_addresses: bool,
 }
 
 impl StaleFilter {
@@ -221,6 +222,7 @@ impl Snapshot {
                     policy: message.intentions.unwrap_or_default().into(),
                     tls: message.tls,
                     rewrites_host: message.rewrites_host,
+                    refuses_local_addresses: message.refuses_local_addresses,
                 }))
             } else {
                 Err(message.problem)

@@ -34,7 +34,7 @@ use crate::{
     config::Limits,
     control::state::State,
     l7::Exchange,
-    net::drain::Drain,
+    net::{dial::AddressScope, drain::Drain},
     outcome::{Class, Outcome},
     routes::Routes,
     target::Target,
@@ -63,6 +63,7 @@ pub(crate) struct BackendSettings {
     /// `None` for plaintext.
     pub(crate) tls: Option<Arc<OriginTls>>,
     pub(crate) rewrites_host: bool,
+    pub(crate) scope: AddressScope,
     /// Only the hash policies apply. The caller's sidecar has applied the rest.
     pub(crate) routes: Option<Arc<Routes>>,
 }
@@ -106,8 +107,9 @@ impl Backend {
     async fn begin(&self, selection: Selection) -> Result<(Failover<'_>, Dialer<'_>), Outcome> {
         self.check_is_routed()?;
         let failover = Failover::begin(&self.cluster, selection).await.map_err(as_dial_failure)?;
-        let tls = self.settings().tls;
-        let dialer = Dialer::new(&self.cluster, &failover, tls.as_deref(), &self.drain).await?;
+        let BackendSettings { tls, scope, .. } = self.settings();
+        let dialer =
+            Dialer::new(&self.cluster, &failover, tls.as_deref(), scope, &self.drain).await?;
         Ok((failover, dialer))
     }
 

@@ -14,7 +14,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use lictor_api::resolve::{LookupError, lookup};
+use lictor_api::{
+    local_address,
+    resolve::{LookupError, lookup},
+    types::security::Rule,
+};
 use lictor_runtime::Tasks;
 use nix::{
     errno::Errno,
@@ -55,6 +59,27 @@ pub(crate) enum DialError {
     Lookup(#[from] LookupError),
     #[error(transparent)]
     Connect(#[from] io::Error),
+    #[error("{0} is a local address (security rule {rule}): {fix}", rule = Rule::WildcardLinks.name(), fix = Rule::WildcardLinks.fix())]
+    Forbidden(IpAddr),
+}
+
+/// The addresses that may be dialed. It applies after name resolution.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) enum AddressScope {
+    #[default]
+    Any,
+    NonLocal,
+}
+
+impl AddressScope {
+    pub(crate) fn check(self, address: IpAddr) -> Result<(), DialError> {
+        match self {
+            Self::NonLocal if local_address::is_local(address) => {
+                Err(DialError::Forbidden(address))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 impl DialError {
@@ -63,6 +88,7 @@ impl DialError {
     pub(crate) fn is_local(&self) -> bool {
         match self {
             Self::Lookup(error) => matches!(error, LookupError::Failed { .. }),
+            Self::Forbidden(_) => false,
             Self::Connect(error) => matches!(
                 error.raw_os_error().map(Errno::from_raw),
                 Some(
@@ -80,7 +106,7 @@ impl DialError {
 impl DnsCache {
     /// Connects to a host name or IP address. The caller must apply a timeout.
     pub(crate) async fn dial(&self, host: &str, port: u16) -> Result<TcpStream, DialError> {
-        self.dial_and_track(host, port, &mut false).await
+        self.dial_and_track(host, port, AddressScope::Any, &mut false).await
     }
 
     /// Like [`Self::dial`]. After a timeout, `is_resolving` tells whether the lookup was running.
@@ -88,13 +114,16 @@ impl DnsCache {
         &self,
         host: &str,
         port: u16,
+        scope: AddressScope,
         is_resolving: &mut bool,
     ) -> Result<TcpStream, DialError> {
         if let Ok(address) = host.parse::<IpAddr>() {
+            scope.check(address)?;
             return Ok(connect_address((address, port).into()).await?);
         }
         *is_resolving = true;
         let mut addresses = self.lookup(host, DNS_CACHE_TTL).await?;
+        addresses.iter().try_for_each(|it| scope.check(*it))?;
         // Connections spread over the addresses of the preferred IP family.
         if let Some(preferred) = addresses.chunk_by_mut(|a, b| a.is_ipv4() == b.is_ipv4()).next() {
             preferred.rotate_left(rand::random_range(0..preferred.len()));
@@ -310,7 +339,12 @@ mod tests {
         names.cache_addresses("known.invalid", vec![address.ip()], Instant::now());
         assert!(names.dial("known.invalid", address.port()).await.is_ok());
         let mut is_resolving = true;
-        assert!(names.dial_and_track("localhost", address.port(), &mut is_resolving).await.is_ok());
+        assert!(
+            names
+                .dial_and_track("localhost", address.port(), AddressScope::Any, &mut is_resolving)
+                .await
+                .is_ok()
+        );
         assert!(!is_resolving);
     }
 }

@@ -97,6 +97,12 @@ impl Redirected {
     pub(crate) async fn serve(self: Arc<Self>, accepted: Accepted) {
         let to = original_destination(&accepted.stream);
         let (mut upstream, mut destination) = self.route(to, Instant::now());
+        if let Some(dialed) = to.filter(|it| self.routes.borrow().table.yields_to_destinations(*it))
+            && accepted.slot.is_some()
+            && Box::pin(self.is_host_address(dialed)).await
+        {
+            (upstream, destination) = (Arc::clone(&self.original), Destination::Outside(dialed));
+        }
         if let Destination::Outside(dialed) = destination
             && accepted.slot.is_some()
             && let Some(hosts) = self.hosts_on_port(dialed.port())
@@ -134,6 +140,11 @@ impl Redirected {
             })
         };
         upstream.serve(accepted, destination, find_router).await;
+    }
+
+    async fn is_host_address(&self, to: SocketAddr) -> bool {
+        let Some(hosts) = self.hosts_on_port(to.port()) else { return false };
+        hosts.has_address(&self.original.cluster.state.dns, to).await
     }
 
     fn hosts_on_port(&self, port: u16) -> Option<Arc<HostDestinations>> {

@@ -39,13 +39,13 @@ enum RouteKind {
     /// A port of a pod that has no [`Self::PodPort`] route.
     Pod(IpAddr),
     VirtualIp,
+    /// An IP address and port behind a terminating gateway. Only an administrator chooses it.
+    Destination,
     /// The address of an instance whose service allows direct dialing.
     Instance,
     /// A port of a Kubernetes Service at an external IP. Users choose these addresses freely, so
     /// they must not hide any of the routes above.
     ExternalPort,
-    /// An IP address and port behind a terminating gateway.
-    Destination,
     /// An address of an upstream that has just been removed.
     Vacant,
 }
@@ -76,7 +76,11 @@ impl RoutingTable {
         for endpoint in target.endpoints.iter().filter(|it| it.gateway.is_none()) {
             let Ok(address) = endpoint.host.parse::<IpAddr>() else { continue };
             let Some(pod) = &endpoint.pod else {
-                add(address, ANY_PORT, RouteKind::Instance);
+                // A resolver can lead to the instances of another service, which keep their own route.
+                let service = endpoint.spiffe_id.as_ref().and_then(|it| it.service_name());
+                if service.is_none_or(|it| it.eq_ignore_ascii_case(&target.service)) {
+                    add(address, ANY_PORT, RouteKind::Instance);
+                }
                 continue;
             };
             for dialed in [address].into_iter().chain(pod.second_address) {
@@ -114,6 +118,17 @@ impl RoutingTable {
         }
     }
 
+    fn best_route(&self, to: SocketAddr) -> Option<&Route> {
+        let matching = [to.port(), ANY_PORT].map(|port| self.0.get(&(to.ip(), port)));
+        matching.into_iter().flatten().min_by_key(|route| route.kind)
+    }
+
+    /// Returns whether the route for `to` has an address that any team can choose.
+    pub(super) fn yields_to_destinations(&self, to: SocketAddr) -> bool {
+        self.best_route(to)
+            .is_some_and(|it| matches!(it.kind, RouteKind::Instance | RouteKind::ExternalPort))
+    }
+
     /// Returns the upstream and destination for a connection to `to` that arrives at `now`, or
     /// `None` if the address is outside the mesh.
     pub(super) fn find(
@@ -121,12 +136,8 @@ impl RoutingTable {
         to: SocketAddr,
         now: Instant,
     ) -> Option<(&Arc<Outbound>, Destination)> {
-        let matching = [to.port(), ANY_PORT].map(|port| self.0.get(&(to.ip(), port)));
-        let mut route = matching.into_iter().flatten().min_by_key(|route| route.kind)?;
-        if route.upstream.is_none() {
-            // An address that several services share is passed through, but not past a gateway.
-            route = matching[0].filter(|route| route.kind == RouteKind::Destination)?;
-        }
+        let route = self.best_route(to)?;
+        // An address that several services share is passed through.
         let upstream = route.upstream.as_ref()?;
         let destination = match route.kind {
             RouteKind::ServicePort

@@ -18,7 +18,7 @@ use tokio::{io::AsyncWriteExt, net::TcpStream, time::timeout};
 
 use crate::{
     net::{
-        dial::{DialError, DnsCache},
+        dial::{AddressScope, DialError, DnsCache},
         drain::Drain,
         listener::prepare,
     },
@@ -147,7 +147,7 @@ pub(crate) async fn connect(
     purpose: Purpose,
 ) -> Result<Connected, Error> {
     let Some(spiffe_id) = &instance.spiffe_id else {
-        let dialed = dial_tcp(dns, &instance, timeouts.connect).await?;
+        let dialed = dial_tcp(dns, &instance, AddressScope::Any, timeouts.connect).await?;
         return Ok(Connected::Plaintext(Box::new(dialed)));
     };
     let pool = Arc::downgrade(&instance.pools.current().streams);
@@ -201,11 +201,13 @@ pub(crate) fn keep(mut connected: Box<Connection>, drain: &Drain) {
 pub(crate) async fn dial_tcp(
     dns: &DnsCache,
     instance: &Instance,
+    scope: AddressScope,
     limit: Duration,
 ) -> Result<(TcpStream, SocketAddr), Error> {
     let mut is_resolving = false;
     let dialed =
-        timeout(limit, dns.dial_and_track(&instance.host, instance.port, &mut is_resolving)).await;
+        timeout(limit, dns.dial_and_track(&instance.host, instance.port, scope, &mut is_resolving))
+            .await;
     let tcp = match dialed {
         Ok(connected) => connected?,
         Err(_) if is_resolving => return Err(Error::LookupTimedOut(limit)),
@@ -226,7 +228,7 @@ async fn dial_and_handshake(
 ) -> Result<Box<Connection>, Error> {
     let Timeouts { connect, handshake, .. } = timeouts;
     let started = Instant::now();
-    let (tcp, address) = dial_tcp(dns, instance, connect).await?;
+    let (tcp, address) = dial_tcp(dns, instance, AddressScope::Any, connect).await?;
     // The certificate verifier ignores the server name and checks the SPIFFE ID. rustls sends no
     // SNI for an IP address.
     let name = match &instance.gateway {

@@ -195,6 +195,20 @@ async fn host_name_of_an_endpoint_replaces_the_host_header() {
 }
 
 #[tokio::test]
+async fn local_address_is_refused_after_its_lookup_and_in_the_pool() {
+    let application = start_application("web").await;
+    for (host, protocol) in [("localhost", Protocol::Http), ("0.0.0.0", Protocol::Tcp)] {
+        let egress = Egress::start().await;
+        let endpoint = v1::Endpoint { address: host.to_owned(), ..external(application) };
+        let bind = egress.link("web", protocol, None, &[endpoint]).await;
+        expect_page(bind, "GET /", "200 OK").await;
+        egress.update("web", |linked| linked.refuses_local_addresses = true);
+        egress.expect_failure(bind, "wildcard-links").await;
+        assert!(!request(bind, "GET /").await.unwrap_or_default().contains("200 OK"));
+    }
+}
+
+#[tokio::test]
 async fn tls_origination_carries_each_protocol() {
     let (egress, folder, ca) =
         (Egress::start().await, tempfile::tempdir().unwrap(), Ca::new("bank.test"));

@@ -8,6 +8,7 @@ use super::{
     topology::{Caller, Dc, Flow, Instance, Node, Part, Service},
 };
 
+/// An odd seed runs under the strict profile.
 pub(super) const FIXED_SEEDS: [u64; 2] = [99736, 32433];
 pub(super) const OPERATIONS_PER_SEED: usize = 16;
 
@@ -30,7 +31,7 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny for `feed` must hold until the end.
-pub(super) const ROUTINE_WORK: [Operation; 17] = [
+pub(super) const ROUTINE_WORK: [Operation; 20] = [
     SetIntention(Source::Any, Service::Api, None),
     SetDefaultPolicy(DefaultPolicy::DenyOnClients),
     SetDefaultPolicy(DefaultPolicy::Allow),
@@ -39,6 +40,7 @@ pub(super) const ROUTINE_WORK: [Operation; 17] = [
     SetIntention(Source::ProdNamespace, Service::Db, Some(Access::Deny)),
     SetIntention(Source::ProdNamespace, Service::Db, None),
     SetIntention(Source::Caller(Caller::Web), Service::Feed, Some(Access::Deny)),
+    SetStrict(true),
     MoveLegacy,
     RenewCertificate,
     Drain(Part::Caller(Caller::ApiGateway)),
@@ -48,6 +50,8 @@ pub(super) const ROUTINE_WORK: [Operation; 17] = [
     RestartWithoutServers(SIDECAR),
     RestartWithoutServers(Part::Caller(Caller::EnvoyShop)),
     RestoreSecondary,
+    Intrude,
+    SetStrict(false),
 ];
 
 /// An operation, and the state after it.

@@ -67,6 +67,7 @@ pub(super) struct Model {
     pub(super) is_certificate_expired: bool,
     /// Whether the host names of [`Service::Legacy`] have their second address.
     pub(super) is_legacy_moved: bool,
+    pub(super) is_strict: bool,
     pub(super) wan_round_trip_ms: u16,
     /// Root rotations since the last state without a fault.
     pub(super) missed_rotations: u8,
@@ -112,6 +113,7 @@ impl Model {
             taken_port: None,
             is_certificate_expired: false,
             is_legacy_moved: false,
+            is_strict: false,
             wan_round_trip_ms: 0,
             missed_rotations: 0,
         }

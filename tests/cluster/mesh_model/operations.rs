@@ -15,6 +15,7 @@ use super::{
     model::{Access, DefaultPolicy, Fault, Mode, Model, Resolver, Source},
     operator,
     registration::Registration,
+    teams,
     topology::{Caller, Dc, Instance, Node, Part, Protocol, Service, Version},
 };
 
@@ -60,6 +61,10 @@ pub(super) enum Operation {
     RenewCertificate,
     /// Gives the host names of the external service other addresses.
     MoveLegacy,
+    /// Reloads the primary's servers with a security profile.
+    SetStrict(bool),
+    /// Another team tries to take over `db`, and under the strict profile the mesh gateways.
+    Intrude,
 }
 
 type Generator = fn(&mut StdRng, &Model) -> Option<Operation>;
@@ -145,6 +150,7 @@ impl Operation {
             self,
             RotateRoot
                 | Rebuild
+                | Intrude
                 | RestoreSecondary
                 | Drain(_)
                 | RenewCertificate
@@ -197,6 +203,8 @@ impl Operation {
             }
             // The model has no notion of a change of health while proxies wait.
             Rebuild | RestoreSecondary if model.faults.is_empty() => {}
+            SetStrict(it) if model.faults.is_empty() => model.is_strict = it,
+            Intrude if model.faults.is_empty() => {}
             DelayWan(millis) => model.wan_round_trip_ms = millis,
             Break(it, fault) if can_break(model, it, fault) => _ = model.faults.insert(it, fault),
             // The token would not reach the secondary.
@@ -244,6 +252,8 @@ impl Operation {
             }
             RotateRoot => mesh.rotate_root(after),
             Rebuild => operator::restore_and_rebuild(mesh, after),
+            SetStrict(_) => teams::set_profile(mesh, after),
+            Intrude => teams::intrude(mesh, after),
             DelayWan(_) => mesh.delay_wan(after),
             Break(part, fault) => mesh.inject(before, part, fault),
             Repair(part) => mesh.repair(before, part, before.faults[&part]),

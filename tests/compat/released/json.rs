@@ -80,7 +80,7 @@ fn fields(owner: &str, fields: &Fields, container: Option<&[Attribute]>) -> Line
 
 fn macro_types(path: &str, call: &Macro) -> Lines {
     let macro_name = call.path.segments.last().unwrap().ident.to_string();
-    if ["macro_rules", "scalars"].contains(&macro_name.as_str()) {
+    if ["macro_rules", "rules", "scalars"].contains(&macro_name.as_str()) {
         return Lines::new();
     }
     let parse = |input: ParseStream<'_>| {

@@ -33,6 +33,7 @@ mod session;
 mod sidecar_status;
 mod sizes;
 mod snapshot;
+mod teams;
 mod txn;
 mod ui;
 mod visibility;

@@ -6,6 +6,8 @@
 
 use std::{
     collections::HashMap,
+    hash::{BuildHasher as _, RandomState},
+    net::IpAddr,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -32,6 +34,10 @@ const MAX_REJECTED_TOKENS: usize = 4096;
 const MAX_UNRESERVED_TOKEN_REVIEWS: usize = 24;
 /// Number of additional concurrent TokenReview requests reserved for previously accepted tokens.
 const RESERVED_REVIEWS: usize = 8;
+/// The share of one client address. Logins have one share together.
+const MAX_REVIEWS_PER_ADDRESS: usize = MAX_UNRESERVED_TOKEN_REVIEWS / 3;
+/// Addresses are hashed into this many shares, which bounds their memory.
+const ADDRESS_SHARES: u64 = 1024;
 
 /// SHA-256 of a token.
 pub(super) type TokenHash = [u8; 32];
@@ -111,6 +117,8 @@ fn insert<V>(
 pub(super) struct ReviewPermits {
     open: Semaphore,
     reserved: Semaphore,
+    shares: Vec<Semaphore>,
+    hasher: RandomState,
 }
 
 impl Default for ReviewPermits {
@@ -118,6 +126,8 @@ impl Default for ReviewPermits {
         Self {
             open: Semaphore::new(MAX_UNRESERVED_TOKEN_REVIEWS),
             reserved: Semaphore::new(RESERVED_REVIEWS),
+            shares: (0..ADDRESS_SHARES).map(|_| Semaphore::new(MAX_REVIEWS_PER_ADDRESS)).collect(),
+            hasher: RandomState::new(),
         }
     }
 }
@@ -130,14 +140,16 @@ impl ReviewPermits {
     pub(super) async fn acquire(
         &self,
         is_known: bool,
-    ) -> Result<SemaphorePermit<'_>, AcquireError> {
+        client: Option<IpAddr>,
+    ) -> Result<Vec<SemaphorePermit<'_>>, AcquireError> {
         if !is_known {
-            return self.open.acquire().await;
+            let share = &self.shares[(self.hasher.hash_one(client) % ADDRESS_SHARES) as usize];
+            return Ok(vec![share.acquire().await?, self.open.acquire().await?]);
         }
         tokio::select! {
             biased;
-            permit = self.open.acquire() => permit,
-            permit = self.reserved.acquire() => permit,
+            permit = self.open.acquire() => Ok(vec![permit?]),
+            permit = self.reserved.acquire() => Ok(vec![permit?]),
         }
     }
 }
@@ -212,9 +224,15 @@ mod tests {
     #[tokio::test]
     async fn unknown_tokens_cannot_take_reserved_permits() {
         let permits = ReviewPermits::default();
-        let acquire = |is_known| permits.acquire(is_known).now_or_never();
-        let unknown: Vec<_> =
-            (0..MAX_UNRESERVED_TOKEN_REVIEWS).map(|_| acquire(false).unwrap()).collect();
+        let from = |is_known, host| {
+            let acquiring = permits.acquire(is_known, Some([192, 0, 2, host].into()));
+            tokio::task::unconstrained(acquiring).now_or_never()
+        };
+        let mut unknown = Vec::from_iter((0..30).filter_map(|_| from(false, 1)));
+        assert_eq!(unknown.len(), MAX_REVIEWS_PER_ADDRESS);
+        unknown.extend((2..60).filter_map(|host| from(false, host)));
+        assert_eq!(unknown.len(), MAX_UNRESERVED_TOKEN_REVIEWS);
+        let acquire = |is_known| from(is_known, 99);
         assert!(acquire(false).is_none());
         let known: Vec<_> = (0..RESERVED_REVIEWS).map(|_| acquire(true).unwrap()).collect();
         assert!(acquire(true).is_none() && acquire(false).is_none());

@@ -11,6 +11,7 @@ use lictor_api::{
         gateway::GatewayReport,
         operator::{OperatorHealth, ServerHealth},
         rebuild::RebuildStatus,
+        security::SecurityReport,
         traffic::{EmptyTarget, TrafficSummary},
     },
 };
@@ -59,6 +60,7 @@ pub(super) struct DoctorFacts {
     pub(super) envoy_problems: Evidence<ProblemList>,
     pub(super) degraded: Evidence<ProblemList>,
     pub(super) rebuild: Evidence<RebuildStatus>,
+    pub(super) security: Evidence<SecurityReport>,
     pub(super) federation: Federation,
     /// Lists the gateways and services that the checks omit.
     pub(super) elsewhere: Option<Finding>,

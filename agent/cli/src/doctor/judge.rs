@@ -134,6 +134,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     ));
     findings
         .extend(visible(&facts.traffic).and_then(|it| proxies::unanswered_finding(&it.unanswered)));
+    findings.extend(super::security::findings(&facts.security));
     findings.extend(degraded::findings(&facts.degraded));
     findings.extend(traffic::findings(&facts.traffic, &facts.empty_targets));
     findings.extend(gateways::findings(

@@ -64,6 +64,14 @@ pub enum Peer {
 }
 
 impl Peer {
+    /// Returns the address of the client, or of the forwarding agent.
+    pub fn ip(self) -> Option<std::net::IpAddr> {
+        match self {
+            Self::Tcp(address) | Self::Forwarded { address, .. } => Some(address.ip()),
+            Self::Unix => None,
+        }
+    }
+
     /// Returns whether another agent forwarded the request.
     pub fn is_forwarded(self) -> bool {
         matches!(self, Self::Forwarded { .. })

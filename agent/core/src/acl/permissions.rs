@@ -139,6 +139,11 @@ impl Permissions {
         !rules.has_deny() && self.level_permits(rules.longest_prefix(""), false)
     }
 
+    pub(super) fn writes_only_by_prefix(&self, resource: Resource, name: &str) -> bool {
+        let rules = self.merged_rules(resource);
+        !rules.has_rule_named(name) && !self.level_permits(rules.longest_prefix(""), true)
+    }
+
     fn may_read_any_name(&self, rules: MergedRules<'_>) -> bool {
         self.level_permits(rules.longest_prefix(""), false)
             || rules.levels_under_prefix("").any(|level| level != Level::Deny)

@@ -191,6 +191,10 @@ impl<'a> MergedRules<'a> {
         self.resource_rules().any(|names| names.has_deny)
     }
 
+    pub(super) fn has_rule_named(self, name: &str) -> bool {
+        self.levels_for_name(name) != RuleLevels::default()
+    }
+
     /// Returns the level of the most specific rule for `name`.
     pub(super) fn level_for_name(self, name: &str) -> Option<Level> {
         self.levels_for_name(name).exact.or_else(|| self.longest_prefix(name))

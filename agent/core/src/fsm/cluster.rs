@@ -1,7 +1,8 @@
-//! The command that sets the cluster ID and raises the feature level.
+//! The commands that set the cluster ID, the feature level and the security profile.
 
 use std::sync::Arc;
 
+use lictor_api::types::security::SecuritySettings;
 use serde::{Deserialize, Serialize};
 
 use super::Response;
@@ -17,6 +18,19 @@ pub struct ClusterCommand {
     /// The feature level that all servers support. Ignored if it is below the cluster's current
     /// level.
     pub feature_level: u32,
+}
+
+pub(super) fn set_security_profile(
+    state: &mut State,
+    change: &mut Change<'_>,
+    settings: SecuritySettings,
+) -> Response {
+    if *state.cluster.security != settings {
+        state.cluster.security = Arc::new(settings);
+        // Proxy configurations depend on the profile, but no topic identifies it.
+        change.touched.mark_everything_changed();
+    }
+    Response::Done
 }
 
 pub(super) fn apply(

@@ -78,6 +78,7 @@ impl Command {
             | Self::Ca(_)
             | Self::Autopilot(_)
             | Self::Cluster(_)
+            | Self::SetSecurityProfile(_)
             | Self::Replication(_)
             | Self::Coordinate(_) => Updates,
             Self::Register(_)

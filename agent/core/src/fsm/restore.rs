@@ -30,10 +30,12 @@ use crate::{
         CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, CONSUL_ORIGIN_LEVEL, GATEWAY_API_LEVEL,
         LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL,
         QUALIFIED_NAMES_LEVEL, REBUILD_LEVEL, REPLICATION_LEVEL, SECONDARY_RESTORE_LEVEL,
-        SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL,
+        WRITTEN_FORM_LEVEL,
     },
     state::{
-        GatewayRecords, ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes, State,
+        Cluster, GatewayRecords, ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes,
+        State,
         config_entry::feature_level::entry_feature_level,
         snapshot::SnapshotError,
         watch::{Change, ChangedTopics},
@@ -98,6 +100,9 @@ impl std::fmt::Debug for RestoreCommand {
 /// would mistake the key of an intermediate for the root's key.
 pub fn feature_level(saved: &State) -> u32 {
     let level = saved.cluster.feature_level.min(config_entries_level(saved));
+    if saved.cluster.security.is_strict() {
+        return SECURITY_PROFILE_LEVEL;
+    }
     if saved.gateway_records.has_clients() {
         return lictor_api::types::gateway_api::CLIENTS_LEVEL;
     }
@@ -248,9 +253,7 @@ fn commit_restore(
         cluster: state.cluster.clone(),
         ..saved.clone()
     };
-    if state.cluster.feature_level >= CONSUL_ORIGIN_LEVEL {
-        state.cluster.is_from_consul |= saved.cluster.is_from_consul;
-    }
+    inherit_restrictions(&mut state.cluster, &saved.cluster);
     let change = &mut Change::new(index, touched);
     if state.cluster.feature_level >= REBUILD_LEVEL {
         kubernetes::mark_heartbeats(state, change, &replaced);
@@ -267,6 +270,19 @@ fn commit_restore(
     state.update_links(change);
     touched.mark_everything_changed();
     Ok(())
+}
+
+fn inherit_restrictions(cluster: &mut Cluster, saved: &Cluster) {
+    if cluster.feature_level >= CONSUL_ORIGIN_LEVEL {
+        cluster.is_from_consul |= saved.is_from_consul;
+    }
+    // A restore never weakens the profile, and a replacement cluster inherits a strict one.
+    if cluster.feature_level >= SECURITY_PROFILE_LEVEL
+        && saved.id != cluster.id
+        && saved.security.profile > cluster.security.profile
+    {
+        cluster.security = saved.security.clone();
+    }
 }
 
 #[cfg(test)]

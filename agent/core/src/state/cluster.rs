@@ -1,7 +1,8 @@
-//! The cluster ID, feature level, epochs and known datacenters.
+//! The cluster ID, feature level, epochs, known datacenters and security profile.
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use lictor_api::types::security::SecuritySettings;
 use serde::{Deserialize, Serialize};
 
 const MAX_EPOCHS: usize = 1024;
@@ -31,6 +32,8 @@ pub struct Cluster {
     /// Whether the data was imported from Consul. A client agent's default deny then always applies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_from_consul: bool,
+    #[serde(default, skip_serializing_if = "SecuritySettings::is_default")]
+    pub security: Arc<SecuritySettings>,
 }
 
 /// The changes to config entries and ACL data under one leader.

@@ -85,7 +85,7 @@ async fn empty_server_waits_for_every_cluster_of_the_checkpoint() {
     let (agent, token) = (server.agent().clone(), token("shop", "web"));
     // Only pods wait for an unreadable checkpoint.
     agent.wait_for_complete_state().await.unwrap();
-    agent.kubernetes.as_ref().unwrap().identify(&token).await.unwrap();
+    agent.kubernetes.as_ref().unwrap().identify(&token, None).await.unwrap();
     let mut metadata = MetadataMap::new();
     metadata.insert(AUTHORIZATION, format!("Bearer {token}").parse().unwrap());
     let mut pod = Box::pin(identity::identify(&agent, &metadata, None));

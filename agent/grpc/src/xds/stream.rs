@@ -130,6 +130,7 @@ impl EnvoyStream {
     }
 
     fn set_certificate(&mut self, leaf: &LeafCert) -> Result<(), Status> {
+        self.watch.authorize_certificate()?;
         let (agent, service) = (self.agent.clone(), self.service.clone());
         self.next_leaf = Box::pin(leaf_after(agent, service, leaf.modify_index));
         self.reporter.set_certificate(leaf);

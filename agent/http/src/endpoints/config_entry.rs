@@ -10,7 +10,7 @@ use lictor_api::{
     names::fold,
     types::config_entry::{
         ConfigEntry, InvalidEntry, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
-        SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER, ServiceDefaults, TERMINATING_GATEWAY,
+        SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
         kinds::{self, Field},
         unapplied::{self, Report},
     },
@@ -19,10 +19,10 @@ use lictor_config::files;
 use lictor_core::{
     acl::Access,
     fsm::{Command, ConfigEntryCommand},
-    state::{ConfigEntries, State, Topic, WatchSet, catalog::links::ALL_SERVICES},
+    state::{ConfigEntries, State, Topic, WatchSet},
 };
 use lictor_filter::Filter;
-use lictor_mesh::{gateway, inspection::Inspection, intention, validation};
+use lictor_mesh::{gateway, inspection::Inspection, intention, security, validation};
 use lictor_runtime::pool;
 use tokio::task;
 
@@ -88,27 +88,20 @@ pub(super) fn authorize_routing_targets(
     Ok(())
 }
 
-/// Requires `mesh:write` to set new addresses for a linked destination. They redirect the
-/// connections of all transparent proxies, so the owner of one service must not choose them.
-async fn authorize_destination(cx: &Context, entry: &ConfigEntry) -> Result<(), HttpError> {
-    let ConfigEntry::ServiceDefaults(written) = entry else { return Ok(()) };
-    if written.destination.is_none() {
-        return Ok(());
-    }
-    let entries = &cx.current().await?.config_entries;
-    let stored = entries.find::<ServiceDefaults>(&written.name);
-    if stored.is_some_and(|stored| stored.destination == written.destination) {
-        return Ok(());
-    }
-    // The catalog's links are not enough: `*` links a service only once it has a destination.
-    let is_linked = entries.list(TERMINATING_GATEWAY).any(|entry| match &**entry {
-        ConfigEntry::TerminatingGateway(gateway) => gateway
-            .services
-            .iter()
-            .any(|it| it.name == ALL_SERVICES || fold(&it.name) == fold(&written.name)),
-        _ => false,
-    });
-    if is_linked { cx.authorize(&Access::Mesh { write: true }) } else { Ok(()) }
+/// Applies the security profile to a change of an entry. `name` has the spelling of the request.
+pub(super) async fn enforce_profile(
+    cx: &Context,
+    kind: &str,
+    name: &str,
+    command: Command,
+) -> Result<Command, HttpError> {
+    let Some(caller) = cx.viewer()? else { return Ok(command) };
+    let (state, kind, name) = (cx.current().await?, kind.to_owned(), name.to_owned());
+    let check =
+        move || (security::check_entry_change(&state, &caller, &kind, &name, &command), command);
+    let (violations, command) =
+        task::spawn_blocking(check).await.map_err(|_| HttpError::Panicked)?;
+    cx.enforce(|_| violations).map(|()| command)
 }
 
 /// `PUT /v1/config`: writes an entry, optionally with `?cas`. Returns whether it was written.
@@ -122,7 +115,8 @@ pub(super) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
         _ => ConfigEntry::read(document)?,
     };
     validation::check_entry(&entry)?;
-    authorize(&cx, entry.kind(), entry.name(), true)?;
+    let name = entry.name().to_owned();
+    authorize(&cx, entry.kind(), &name, true)?;
     if let ConfigEntry::ServiceIntentions(entry) = &mut entry {
         entry.record_written_form();
         if entry.sources.iter().any(|source| !source.legacy_id.is_empty()) {
@@ -132,9 +126,9 @@ pub(super) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
         }
     }
     authorize_routing_targets(&cx, &entry)?;
-    authorize_destination(&cx, &entry).await?;
     let expected = request.number("cas")?;
-    if !propose(&cx, ConfigEntryCommand::Upsert { entry: entry.clone(), expected }).await? {
+    let command = ConfigEntryCommand::Upsert { entry: entry.clone(), expected };
+    if !propose(&cx, entry.kind(), &name, command).await? {
         return Response::json(&false);
     }
     let response = Response::json(&true)?;
@@ -221,8 +215,13 @@ fn review_entries(
 }
 
 /// Validates the change, then replicates it.
-async fn propose(cx: &Context, command: ConfigEntryCommand) -> Result<bool, HttpError> {
-    let command = Command::ConfigEntry(Box::new(command));
+async fn propose(
+    cx: &Context,
+    kind: &str,
+    name: &str,
+    command: ConfigEntryCommand,
+) -> Result<bool, HttpError> {
+    let command = enforce_profile(cx, kind, name, Command::ConfigEntry(Box::new(command))).await?;
     cx.propose(validate_change(cx, command).await?).await
 }
 
@@ -309,10 +308,10 @@ pub(super) async fn delete(cx: Context, request: Request) -> Result<Response, Ht
     };
     config_kind_fields(kind)?;
     authorize(&cx, kind, name, true)?;
-    let (kind, name) = (kind.to_owned(), fold(name).into_owned());
     let expected = request.number("cas")?;
-    let command = ConfigEntryCommand::Delete { kind, name, expected };
-    let deleted = propose(&cx, command).await?;
+    let command =
+        ConfigEntryCommand::Delete { kind: kind.into(), name: fold(name).into(), expected };
+    let deleted = propose(&cx, kind, name, command).await?;
     if expected.is_some() {
         return Response::json(&deleted);
     }

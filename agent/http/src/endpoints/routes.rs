@@ -13,7 +13,7 @@ use lictor_runtime::metrics::Sample;
 use super::{
     acl, agent, catalog, claim, config_entry, connect, coordinate, discovery_chain, empty_targets,
     event, gateway_record, gateways, health, keyring, kv, operator, pprof, prepared_query, rebuild,
-    service_route, session, snapshot, status, traffic, txn, ui,
+    security, service_route, session, snapshot, status, traffic, txn, ui,
 };
 use crate::routes::{Action, Route};
 
@@ -145,6 +145,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/qualified-namespaces/" { PUT claim::qualify, DELETE claim::unqualify }
     "/v1/internal/rebuild" { GET rebuild::status, PUT rebuild::restore_claims }
     "/v1/internal/saved-proxy-defaults" [agent_local] { GET config_entry::saved_proxy_defaults }
+    "/v1/internal/security" { GET security::report }
     "/v1/internal/security-records" { GET rebuild::security_records }
     "/v1/internal/service-routes" {
         GET service_route::list_routes, PUT service_route::update_routes

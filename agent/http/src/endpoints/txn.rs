@@ -12,6 +12,8 @@
 mod access;
 mod operation;
 
+use std::borrow::Cow;
+
 use http::StatusCode;
 use lictor_api::{
     query::QueryOptions,
@@ -29,6 +31,7 @@ use lictor_core::{
     },
     state::{State, WatchSet},
 };
+use lictor_mesh::security;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -91,7 +94,7 @@ pub(super) async fn run(cx: Context, request: Request) -> Result<Response, HttpE
     // Resolve the caller once and reuse it to filter the response, so that a committed transaction
     // does not fail because its token was deleted in the meantime.
     let caller = cx.caller()?;
-    let operations = match validate_and_authorize(&caller, &state, converted) {
+    let operations = match validate_and_authorize(&cx, &caller, &state, converted) {
         Ok(operations) => operations,
         Err(errors) => return respond(TxnOutcome { errors, ..TxnOutcome::default() }, &caller),
     };
@@ -144,17 +147,21 @@ fn respond_to_commit(response: fsm::Response, caller: &Caller) -> Result<Respons
 /// Returns the operations if all are valid and authorized. Otherwise returns an error for each
 /// rejected operation.
 fn validate_and_authorize(
+    cx: &Context,
     caller: &Caller,
     state: &State,
     converted: Vec<Result<Operation, String>>,
 ) -> Result<Vec<Operation>, Vec<TxnError>> {
     let (mut operations, mut errors, mut room) = (Vec::new(), Vec::new(), MAX_LISTED_BYTES);
+    let mut preview = Cow::Borrowed(state);
     for (op_index, converted) in (0..).zip(converted) {
         let checked = converted.and_then(|operation| {
             for access in access::required_permissions(state, &operation) {
                 caller.authorize(&access).map_err(|error| error.to_string())?;
             }
             names::check_operation(state, &operation).map_err(|error| error.to_string())?;
+            let violations = security::check_operation(&mut preview, caller, &operation);
+            cx.agent.violations.enforce(caller, violations).map_err(|error| error.to_string())?;
             if !reserve_response_bytes(state, &operation, &mut room) {
                 return Err(LIST_TOO_LONG.to_owned());
             }

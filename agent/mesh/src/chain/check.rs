@@ -103,12 +103,14 @@ impl EntryChange<'_> {
         self.check_jwt_providers()
     }
 
-    /// Adds the name of `dependent` to the error about a rejected change of `service-defaults` or
-    /// `proxy-defaults`, which set the protocol that other entries depend on.
+    /// Adds the name of `dependent` to the error about a rejected change of a protocol, or of another
+    /// service's routing.
     fn name_dependent(&self, dependent: &ConfigEntry, error: InvalidEntry) -> InvalidEntry {
         let (kind, name) = (dependent.kind(), dependent.name());
-        if !matches!(self.kind, SERVICE_DEFAULTS | PROXY_DEFAULTS) || self.changes_entry(kind, name)
-        {
+        let is_foreign = NODE_KINDS.contains(&kind) && !self.name.eq_ignore_ascii_case(name);
+        let is_named = matches!(self.kind, SERVICE_DEFAULTS | PROXY_DEFAULTS)
+            || is_foreign && self.chain(self.name).is_ok();
+        if !is_named || self.changes_entry(kind, name) {
             return error;
         }
         InvalidEntry::Rule(format!(

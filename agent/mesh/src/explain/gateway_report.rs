@@ -6,12 +6,12 @@ use lictor_api::{
     names::fold,
     types::{
         catalog::ServiceKind,
-        config_entry::{API_GATEWAY, INGRESS_GATEWAY},
+        config_entry::API_GATEWAY,
         gateway::{GatewayBackend, GatewayReport, GatewayRoute, GatewaySummary, StatusProblem},
         health::CheckStatus,
     },
 };
-use lictor_core::{acl::Resource, state::State};
+use lictor_core::acl::Resource;
 
 use super::{
     Resolution, RouteQuery, explain_chain,
@@ -20,7 +20,7 @@ use super::{
     },
 };
 use crate::{
-    gateway::{GatewayRoutes, pod_gateway},
+    gateway::{GatewayRoutes, all_gateways},
     inspection::Inspection,
     intention::DefaultPolicies,
 };
@@ -64,15 +64,6 @@ pub fn report_gateways(
     let gateways = views.into_iter().filter_map(|view| reporter.summarize(view)).collect();
     let is_truncated = reporter.is_truncated;
     (GatewayReport { gateways, problems, is_truncated, ..GatewayReport::default() }, is_filtered)
-}
-
-fn all_gateways(state: &State) -> Vec<(ServiceKind, &str)> {
-    let is_kubernetes = |name: &&str| pod_gateway(state, name).is_some();
-    let entries = |kind: &'static str| state.config_entries.list(kind).map(|entry| entry.name());
-    let of_pods = state.catalog.service_names().map(|name| name.as_str()).filter(is_kubernetes);
-    let api = entries(API_GATEWAY).filter(|name| !is_kubernetes(name)).chain(of_pods);
-    let ingress = entries(INGRESS_GATEWAY).map(|name| (ServiceKind::IngressGateway, name));
-    api.map(|name| (ServiceKind::ApiGateway, name)).chain(ingress).collect()
 }
 
 struct Reporter<'a> {
@@ -203,7 +194,9 @@ impl Reporter<'_> {
             default_policies: self.default_policies,
             viewer,
         };
-        let chain = explain_chain(state, query, view.protocol_override(service, is_http)).ok()?;
+        let chain =
+            explain_chain(state, query, view.protocol_override(service, is_http), <_>::default())
+                .ok()?;
         let routes = chain.routes.iter().filter(|route| route.shadowed_by.is_empty());
         routes.flat_map(|route| &route.splits).filter(|it| it.percent > 0.0).find_map(|split| {
             let denial = split.decision.as_ref().filter(|decision| !decision.allowed)?;

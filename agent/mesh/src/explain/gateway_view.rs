@@ -28,7 +28,7 @@ use lictor_core::{
 use super::conditions::describe_conditions;
 use crate::{
     chain::{is_http, protocol},
-    gateway::{self, GatewayRoutes},
+    gateway::{self, GatewayRoutes, Guards, RefusedTargets},
     upstream_name,
 };
 
@@ -141,6 +141,12 @@ impl<'a> GatewayView<'a> {
         let Self { state, viewer, kind, name, .. } = self;
         (!self.are_routes_hidden())
             .then(|| gateway::visible_routes(state, &mut WatchSet::default(), kind, name, viewer))
+    }
+
+    pub(super) fn refused_targets(self, backend: &str) -> RefusedTargets {
+        let (Self { state, kind, name, .. }, topics) = (self, &mut WatchSet::default());
+        let guards = Guards::new(name, &gateway::routes(state, topics, kind, name));
+        guards.refused_targets(state, topics).remove(&*fold(backend)).unwrap_or_default()
     }
 
     /// Returns the protocol override of a backend's discovery chain, which may be empty.

@@ -6,7 +6,7 @@ mod routes;
 
 use lictor_api::types::config_entry::{
     API_GATEWAY, ConfigEntry, FILE_SYSTEM_CERTIFICATE, HTTP_ROUTE, INLINE_CERTIFICATE,
-    JWT_PROVIDER, TCP_ROUTE,
+    JWT_PROVIDER, SERVICE_INTENTIONS, TCP_ROUTE,
 };
 use lictor_core::{
     acl::Caller,
@@ -33,7 +33,7 @@ pub fn watch_status(topics: &mut WatchSet, kind: &str) {
             watch(&[API_GATEWAY, INLINE_CERTIFICATE, FILE_SYSTEM_CERTIFICATE, JWT_PROVIDER]);
         }
         HTTP_ROUTE | TCP_ROUTE => {
-            watch(&[API_GATEWAY, HTTP_ROUTE, TCP_ROUTE, JWT_PROVIDER]);
+            watch(&[API_GATEWAY, HTTP_ROUTE, TCP_ROUTE, JWT_PROVIDER, SERVICE_INTENTIONS]);
             watch(&CHAIN_KINDS);
             topics.add(Topic::Services);
             topics.add(Topic::Claims);

@@ -23,6 +23,8 @@ use crate::{
 /// are examined for one discovery chain. This many endpoints take about 25 MiB. Without this limit,
 /// thousands of upstreams or subsets could each copy the endpoints of the same large service.
 pub(super) const MAX_ENDPOINTS: usize = 131_072;
+/// The share of one router or splitter. Its owner could otherwise crowd out a proxy's other upstreams.
+const MAX_ROUTED_ENDPOINTS: usize = MAX_ENDPOINTS / 4;
 
 /// A function that finds the instances of a target. Its error is a message for the administrator.
 pub(super) type FindCandidates<'a> =
@@ -47,6 +49,11 @@ impl ResolvedUpstream {
             return Self::rejected(reason);
         }
         if !resolved.others.is_empty() {
+            if resolved.endpoint_count() > MAX_ROUTED_ENDPOINTS {
+                return Self::rejected(format!(
+                    "the routes of an upstream lead to {MAX_ROUTED_ENDPOINTS} endpoints at most; use fewer subsets"
+                ));
+            }
             resolved.move_rejection_to_cluster(&chain.own.id);
         }
         resolved

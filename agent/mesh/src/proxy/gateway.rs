@@ -37,7 +37,7 @@ use super::{
 };
 use crate::{
     central,
-    gateway::{Backend, GatewayRoutes, kubernetes, routes_from_entries},
+    gateway::{Backend, GatewayRoutes, Guards, kubernetes, routes_from_entries},
     normalization::request_normalization,
     remote::RemoteKey,
 };
@@ -63,7 +63,7 @@ pub struct GatewayConfig {
 #[derive(Debug, Clone)]
 pub(super) enum Backends {
     /// The backends of the routes of an ingress gateway or an API gateway, by upstream ID.
-    Routed(BTreeMap<String, Backend>),
+    Routed(BTreeMap<String, Backend>, Guards),
     /// The services that a terminating gateway serves.
     Linked(Vec<String>),
     /// All local services and other datacenters, for a mesh gateway.
@@ -100,7 +100,7 @@ pub(super) fn compile(
             let served = gateway.linked_services.iter().filter(|it| it.settings.is_ok());
             Backends::Linked(served.map(|linked| linked.name.clone()).collect())
         }
-        _ => Backends::Routed(add_routes(state, topics, registered, config, options, &mut gateway)),
+        _ => add_routes(state, topics, registered, config, options, &mut gateway),
     };
     let instance = options.node.and_then(|node| state.catalog.instance(node, &registered.id));
     gateway.settings.is_in_maintenance =
@@ -142,8 +142,8 @@ impl Backends {
         default_allow: bool,
     ) -> (Upstreams, BTreeSet<RemoteKey>) {
         let upstreams = match self {
-            Self::Routed(all) => {
-                backends::compile(state, topics, view, registered, default_allow, all)
+            Self::Routed(all, guards) => {
+                backends::compile(state, topics, view, registered, default_allow, all, guards)
             }
             Self::Linked(services) => {
                 sni_backends::of_linked_services(topics, view, registered, services)
@@ -162,7 +162,7 @@ fn add_routes(
     config: OpaqueConfig<'_>,
     options: CompileOptions<'_>,
     gateway: &mut GatewayConfig,
-) -> BTreeMap<String, Backend> {
+) -> Backends {
     let (entries, service) = (&state.config_entries, registered.service.as_str());
     let pod_gateway = PodGateway::of(registered);
     let addresses = match addresses::is_pod(registered) {
@@ -171,11 +171,13 @@ fn add_routes(
     };
     // INVARIANT: the registration selects the routes and keys, not the name. A gateway on a VM may
     // have the name of one in Kubernetes.
-    let GatewayRoutes { mut listeners, virtual_hosts, backends } = match &pod_gateway {
+    let routes = match &pod_gateway {
         Some(gateway) => kubernetes::compile(state, topics, gateway),
         None if addresses.is_empty() => GatewayRoutes::default(),
         None => routes_from_entries(state, topics, registered.kind, service, options.viewer),
     };
+    let guards = Guards::new(service, &routes);
+    let GatewayRoutes { mut listeners, virtual_hosts, backends } = routes;
     listeners.iter_mut().for_each(|listener| listener.addresses.clone_from(&addresses));
     topics.add(Topic::ConfigKind(MESH.into()));
     gateway.settings = v1::Gateway {
@@ -186,7 +188,7 @@ fn add_routes(
         ..v1::Gateway::default()
     };
     gateway.virtual_hosts = virtual_hosts;
-    backends
+    Backends::Routed(backends, guards)
 }
 
 /// Leaves out the providers above the size limit. The gateway rejects their tokens.

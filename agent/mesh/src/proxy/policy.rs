@@ -69,23 +69,36 @@ impl Policy {
         let intentions = intention::for_destination(&state.config_entries, service);
         let mut names = intentions.iter().flat_map(|it| [&it.source.name, &it.entry.name]);
         let has_namespaces = names.any(|name| Pattern::parse(name).namespace().is_some());
-        let mut rules = Vec::with_capacity(intentions.len());
+        let admits_unnamed = default_allow
+            || intentions
+                .iter()
+                .any(|it| it.may_allow() && Pattern::parse(&it.source.name).is_wildcard());
+        let deny = |source, precedence| Rule { source, allow: false, precedence, http: None };
+        let (mut rules, mut has_unlisted) = (Vec::with_capacity(intentions.len()), false);
         for of_entry in intentions.chunk_by(|a, b| a.entry.name == b.entry.name) {
             let unlisted = intention::unlisted_names(state, topics, of_entry[0].entry);
-            let deny = |source| Rule { source, allow: false, precedence: 0, http: None };
-            rules.extend(unlisted.into_iter().map(deny));
-            rules.extend(of_entry.iter().map(|&intention| Rule {
-                source: intention.source.name.clone(),
-                allow: intention.allows(),
-                precedence: intention.source.precedence,
-                // Invalid permissions deny the source entirely, because `allow` is false.
-                http:
-                    intention::convert_request_rules(intention, default_allow).and_then(Result::ok),
-            }));
+            has_unlisted |= !unlisted.is_empty();
+            rules.extend(unlisted.into_iter().map(|name| deny(name, 0)));
+            for &intention in of_entry {
+                let precedence = intention.source.precedence;
+                rules.push(Rule {
+                    source: intention.source.name.clone(),
+                    allow: intention.allows(),
+                    precedence,
+                    // Invalid permissions deny the source entirely, because `allow` is false.
+                    http: intention::convert_request_rules(intention, default_allow)
+                        .and_then(Result::ok),
+                });
+                if admits_unnamed {
+                    let name =
+                        intention::denied_proxy_name(&state.config_entries, service, intention);
+                    rules.extend(name.map(|name| deny(name, precedence)));
+                }
+            }
         }
         // With namespaces, overlapping intentions can have equal precedence. A proxy would let the
         // deny win instead of the narrower source. Unlisted names have no precedence of their own.
-        if has_namespaces || rules.len() > intentions.len() {
+        if has_namespaces || has_unlisted {
             rules.iter_mut().rev().zip(1..).for_each(|(rule, rank)| rule.precedence = rank);
         }
         let revocations = allowed_source_revocations(state, topics, &rules, default_allow);

@@ -15,6 +15,7 @@ mod plaintext;
 mod resolvers;
 mod routes;
 mod sharing;
+mod teams;
 mod terminating_gateways;
 mod transparent;
 mod transparent_chains;
@@ -66,6 +67,7 @@ const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_authorization_body: true,
     supports_namespace_wildcards: true,
     supports_sni: true,
+    supports_address_guard: true,
     node: None,
     viewer: None,
 };

@@ -51,6 +51,7 @@ pub(super) fn linked_service_message(linked: LinkedService) -> v1::LinkedService
         intentions: Some(intentions(&settings.policy)),
         tls: settings.tls,
         rewrites_host: settings.rewrites_host,
+        refuses_local_addresses: settings.refuses_local_addresses,
     }
 }
 

@@ -1,7 +1,8 @@
 //! Warnings about a valid write that probably does not do what its author meant.
 
 use lictor_api::types::config_entry::{
-    ConfigEntry, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
+    API_GATEWAY, ConfigEntry, HTTP_ROUTE, INGRESS_GATEWAY, SERVICE_RESOLVER, SERVICE_ROUTER,
+    SERVICE_SPLITTER, TCP_ROUTE,
 };
 use lictor_core::{
     fsm::{self, Command, ConfigEntryCommand},
@@ -20,7 +21,7 @@ use super::{
     unknown_parents::unknown_parents,
     warnings::unapplied_settings,
 };
-use crate::inspection::Inspection;
+use crate::{inspection::Inspection, security::stored};
 
 /// Returns the warning for a write of `entry` that has passed validation, as one line of printable
 /// ASCII. It covers unapplied settings and likely mistakes. The state may or may not include the
@@ -57,7 +58,13 @@ pub fn write_warning(inspection: Inspection<'_>, entry: &ConfigEntry) -> Option<
     });
     if matches!(entry.kind(), SERVICE_RESOLVER | SERVICE_ROUTER | SERVICE_SPLITTER) {
         let state = state_with_entry(inspection.state, entry);
-        mistakes.extend(empty_subsets(Inspection { state: &state, ..inspection }, entry));
+        let inspection = Inspection { state: &state, ..inspection };
+        mistakes.extend(stored::write_warnings(inspection, entry));
+        mistakes.extend(empty_subsets(inspection, entry));
+    }
+    if matches!(entry.kind(), API_GATEWAY | HTTP_ROUTE | INGRESS_GATEWAY | TCP_ROUTE) {
+        let state = &state_with_entry(inspection.state, entry);
+        mistakes.extend(stored::write_warnings(Inspection { state, ..inspection }, entry));
     }
     if GATEWAY_KINDS.contains(&entry.kind()) {
         let state = &state_with_entry(inspection.state, entry);

@@ -3,13 +3,12 @@
 use lictor_api::{
     failure::UnappliedCause,
     types::config_entry::{
-        ConfigEntry, MESH, MeshConfig, ServiceDefaults, ServiceResolver, TERMINATING_GATEWAY,
-        unapplied::UnappliedEntry,
+        ConfigEntry, MESH, MeshConfig, ServiceDefaults, ServiceResolver, unapplied::UnappliedEntry,
     },
 };
-use lictor_core::state::{ConfigEntries, catalog::links::ALL_SERVICES};
+use lictor_core::state::ConfigEntries;
 
-use crate::chain;
+use crate::{chain, security::links::is_linkable};
 
 /// Describes the settings of `entry` that have no effect, including those that depend on the other
 /// `entries`. Returns `None` if all settings apply.
@@ -30,12 +29,7 @@ pub fn unapplied_settings(entries: &ConfigEntries, entry: &ConfigEntry) -> Optio
 }
 
 fn unlinked_destination(entries: &ConfigEntries, defaults: &ServiceDefaults) -> Option<String> {
-    let is_match = |name: &str| name == ALL_SERVICES || name.eq_ignore_ascii_case(&defaults.name);
-    let has_link = |entry: &ConfigEntry| {
-        let ConfigEntry::TerminatingGateway(gateway) = entry else { return false };
-        gateway.services.iter().any(|service| is_match(&service.name))
-    };
-    if defaults.destination.is_none() || entries.list(TERMINATING_GATEWAY).any(|it| has_link(it)) {
+    if defaults.destination.is_none() || is_linkable(entries, &defaults.name) {
         return None;
     }
     let mesh = entries.find::<MeshConfig>(MESH);

@@ -87,6 +87,10 @@ impl Secondary {
             if state.entries_revision() != revision {
                 return Ok(());
             }
+            // The profile goes first, because the first copy lets proxies start.
+            if let Some(settings) = wire::security(&message) {
+                self.server.store_security_profile(settings).await?;
+            }
             if message.is_complete || wire::position(&message) != position {
                 position = wire::position(&message);
                 let is_reset = message.restored_at > state.replication.entries.index

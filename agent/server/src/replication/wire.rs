@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use lictor_api::{
     names::fold,
     server::v1,
-    types::{config_entry::ConfigEntry, replication::HeldBackEntry},
+    types::{
+        config_entry::ConfigEntry,
+        replication::HeldBackEntry,
+        security::{Profile, SecuritySettings},
+    },
 };
 use lictor_core::{
     feature_level::WRITTEN_TENANCY_LEVEL,
@@ -34,13 +38,28 @@ pub fn encode(state: &State, sent: Option<&ConfigEntries>) -> v1::FollowResponse
             change_with_tenancy: plain.map(|_| encode(&change)),
         }
     });
+    let security = &state.cluster.security;
     v1::FollowResponse {
+        security: Some(v1::SecurityProfile {
+            is_strict: security.is_strict(),
+            except: security.except.iter().cloned().collect(),
+            mesh_gateways: security.mesh_gateways.iter().cloned().collect(),
+        }),
         entries_index: state.entries_index(),
         epoch: state.cluster.epoch_of(state.entries_index()).unwrap_or(0),
         restored_at: state.restored_at(),
         is_complete: sent.is_none(),
         changes: changes.collect(),
     }
+}
+
+pub(super) fn security(message: &v1::FollowResponse) -> Option<SecuritySettings> {
+    let v1::SecurityProfile { is_strict, except, mesh_gateways } = message.security.clone()?;
+    Some(SecuritySettings {
+        profile: if is_strict { Profile::Strict } else { Profile::Consul },
+        except: except.into_iter().collect(),
+        mesh_gateways: mesh_gateways.into_iter().collect(),
+    })
 }
 
 pub(super) fn position(message: &v1::FollowResponse) -> Position {

@@ -10,23 +10,11 @@
 
 use std::{
     fmt::{self, Formatter},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
 };
 
+use lictor_api::local_address::{METADATA_ADDRESSES, canonical_ip, is_link_local};
 use lictor_config::runtime::Network;
-
-/// Cloud metadata services outside the link-local ranges. IPv4: Alibaba Cloud, Oracle Cloud Classic
-/// and Azure (WireServer). IPv6: EC2, EKS pods, Google Cloud, Oracle Cloud and Scaleway.
-const METADATA_ADDRESSES: [IpAddr; 8] = [
-    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
-    IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
-    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23)),
-    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xc1, 0, 0, 0, 0, 0xa9fe, 0xa9fe)),
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0x42, 0, 0, 0, 0, 0, 0x42)),
-];
 
 /// The protocol of one of this agent's listeners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,27 +125,6 @@ fn reaches_listener(own: SocketAddr, target: SocketAddr, rules: &Rules<'_>) -> b
         }
         // The kernel routes the unspecified address to loopback.
         false => own == target || (target.is_unspecified() && own.is_loopback()),
-    }
-}
-
-fn is_link_local(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => ip.is_link_local(),
-        IpAddr::V6(ip) => ip.is_unicast_link_local(),
-    }
-}
-
-/// Converts an IPv4-mapped (RFC 4291 section 2.5.5.2) or NAT64 (RFC 6052 section 2.1) address to
-/// IPv4. Other addresses are returned unchanged.
-fn canonical_ip(ip: IpAddr) -> IpAddr {
-    match ip.to_canonical() {
-        IpAddr::V6(v6) => match v6.segments() {
-            [0x64, 0xff9b, 0, 0, 0, 0, high, low] => {
-                Ipv4Addr::from_bits((u32::from(high) << 16) | u32::from(low)).into()
-            }
-            _ => v6.into(),
-        },
-        v4 => v4,
     }
 }
 

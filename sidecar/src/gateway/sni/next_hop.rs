@@ -9,7 +9,7 @@ use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
 use crate::{
     access_log::Record,
-    net::dial::DnsCache,
+    net::dial::{AddressScope, DnsCache},
     outcome::Outcome,
     upstream::{
         ClusterHandle, Failover,
@@ -49,7 +49,8 @@ async fn send_hello(
     hello: &[u8],
     timeouts: Timeouts,
 ) -> Result<(TcpStream, SocketAddr), Error> {
-    let (mut stream, address) = dial_tcp(dns, &instance, timeouts.connect).await?;
+    let (mut stream, address) =
+        dial_tcp(dns, &instance, AddressScope::Any, timeouts.connect).await?;
     // The connect timeout does not apply, because the caller limits its own handshake.
     let responded = timeout(timeouts.response, async {
         stream.write_all(hello).await?;

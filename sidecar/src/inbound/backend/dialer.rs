@@ -11,13 +11,15 @@ use tokio::time::timeout;
 use super::tls::{HttpVersion, OriginTls, TlsClient};
 use crate::{
     inbound::stream::ApplicationStream,
-    net::{dial::DnsCache, drain::Drain},
+    net::{
+        dial::{AddressScope, DnsCache},
+        drain::Drain,
+    },
     outcome::{Class, Outcome},
-    tls::certs::Identity,
     upstream::{
         ClusterHandle, Failover,
         cluster::{Attempt, Instance},
-        connection::{self, Connected, Purpose, Timeouts},
+        connection::{self, Timeouts},
     },
 };
 
@@ -26,7 +28,7 @@ static PLAINTEXT: LazyLock<Arc<Option<TlsClient>>> = LazyLock::new(Arc::default)
 /// The settings for the attempts of one connection or request.
 pub(super) struct Dialer<'a> {
     dns: &'a Arc<DnsCache>,
-    identity: Arc<Identity>,
+    scope: AddressScope,
     timeouts: Timeouts,
     /// Also the generation of pooled connections, which therefore never outlive their settings.
     tls: Arc<Option<TlsClient>>,
@@ -40,16 +42,16 @@ impl<'a> Dialer<'a> {
         cluster: &'a ClusterHandle,
         failover: &Failover<'_>,
         tls: Option<&OriginTls>,
+        scope: AddressScope,
         drain: &'a Drain,
     ) -> Result<Self, Outcome> {
-        let (identity, timeouts) = (Arc::clone(&failover.identity), failover.timeouts);
         let tls = match tls {
             Some(tls) => {
                 tls.client().await.map_err(|error| Outcome::because(Class::DialFailed, error))?
             }
             None => Arc::clone(&PLAINTEXT),
         };
-        Ok(Self { dns: &cluster.state.dns, identity, timeouts, tls, drain })
+        Ok(Self { dns: &cluster.state.dns, scope, timeouts: failover.timeouts, tls, drain })
     }
 
     pub(super) fn uses_tls(&self) -> bool {
@@ -62,14 +64,13 @@ impl<'a> Dialer<'a> {
         instance: Arc<Instance>,
         version: Option<HttpVersion>,
     ) -> Result<(ApplicationStream, SocketAddr), connection::Error> {
-        let (timeouts, purpose) = (self.timeouts, Purpose::Stream { use_pool: false });
-        let connecting =
-            connection::connect(self.dns, &self.identity, Arc::clone(&instance), timeouts, purpose);
-        let Connected::Plaintext(socket) = connecting.await? else {
+        if instance.spiffe_id.is_some() {
             // The servers send only instances without a sidecar.
             return Err(connection::Error::NoApplication);
-        };
-        let (tcp, address) = *socket;
+        }
+        let timeouts = self.timeouts;
+        let (tcp, address) =
+            connection::dial_tcp(self.dns, &instance, self.scope, timeouts.connect).await?;
         let Some(tls) = &*self.tls else { return Ok((ApplicationStream::Plain(tcp), address)) };
         let handshake = Box::pin(tls.connect(tcp, &instance.host, version));
         let secured = timeout(timeouts.handshake, handshake).await;
@@ -91,12 +92,15 @@ impl<'a> Dialer<'a> {
             .await
     }
 
-    /// Drops the connections to addresses that the instance's host name has lost.
+    /// Drops the connections to addresses that the instance's host name has lost, or that are forbidden.
     fn take_pooled(&self, instance: &Instance, is_http2: bool) -> Option<Lease> {
         let pools = instance.pools.current();
         loop {
             let lease = pools.http.take(is_http2, &self.tls)?;
-            if self.dns.is_current(&instance.host, lease.address().ip(), &self.drain.tasks) {
+            let address = lease.address().ip();
+            if self.scope.check(address).is_ok()
+                && self.dns.is_current(&instance.host, address, &self.drain.tasks)
+            {
                 return Some(lease);
             }
             pools.http.drop_connections_to(lease.address());

@@ -107,6 +107,10 @@ impl HostDestinations {
         }
     }
 
+    pub(super) async fn has_address(&self, dns: &DnsCache, to: SocketAddr) -> bool {
+        self.addresses.find(dns, to.ip()).await.is_ok_and(|names| !names.is_empty())
+    }
+
     /// Returns the destination with the name `host`. Without a name, matches the dialed address.
     pub(super) async fn find(
         &self,

@@ -14,7 +14,11 @@ fn endpoint(host: &str) -> Endpoint {
 
 /// Returns an upstream with one IPv4 and one IPv6 virtual address, both ending in `last`.
 fn virtual_ip_target(name: &str, last: u8, hosts: &[&str], dialed_directly: bool) -> Target {
-    let endpoints = hosts.iter().map(|host| endpoint(host)).collect();
+    let spiffe_id = Some(SpiffeId::service("td.consul", "dc1", name));
+    let endpoints = hosts
+        .iter()
+        .map(|host| Endpoint { spiffe_id: spiffe_id.clone(), ..endpoint(host) })
+        .collect();
     let virtual_address = |first: &str| format!("{first}{last}").parse::<IpAddr>().unwrap();
     Target {
         virtual_addresses: ["240.0.0.", "fd00::"].map(virtual_address).into(),
@@ -152,6 +156,33 @@ async fn destination_matches_by_address_and_port_after_mesh_routes() {
     assert_route(redirected, "240.0.0.1:443", "db", Destination::Any);
     assert_route(redirected, "10.0.0.2:443", "legacy", Destination::Any);
     assert!(redirected.hosts_on_port(443).is_none(), "the port would wait for the first bytes");
+}
+
+#[tokio::test]
+async fn chosen_addresses_and_redirects_take_no_route_of_another_service() {
+    let redirected = &redirected();
+    let linked = |name: &str, it| Target {
+        destination: Some(it),
+        ..Target::new(name.to_owned(), None, Vec::new())
+    };
+    let db = virtual_ip_target("db", 1, &["10.0.0.1"], true);
+    let targets = vec![
+        linked("payments", ExternalDestination::Address(socket("192.0.2.1:443"))),
+        linked("bank", ExternalDestination::Host("localhost".to_owned(), 8443)),
+        virtual_ip_target("blog", 2, &["192.0.2.1", "127.0.0.1"], true),
+        service_port_target("external-ip", "192.0.2.1:443", false),
+        Target { endpoints: db.endpoints.clone(), ..virtual_ip_target("alias", 3, &[], true) },
+        db,
+    ];
+    set_upstreams(redirected, targets);
+    assert_route(redirected, "192.0.2.1:443", "payments", Destination::Any);
+    assert_route(redirected, "10.0.0.1:80", "db", Destination::Instance([10, 0, 0, 1].into()));
+    for (to, is_host) in
+        [("127.0.0.1:8443", true), ("127.0.0.1:80", false), ("192.0.2.1:8443", false)]
+    {
+        assert!(redirected.routes.borrow().table.yields_to_destinations(socket(to)));
+        assert_eq!(redirected.is_host_address(socket(to)).await, is_host, "{to}");
+    }
 }
 
 #[tokio::test]

@@ -74,6 +74,7 @@ impl Egress {
                 intentions: Some(v1::Intentions { default_allow: true, ..<_>::default() }),
                 tls,
                 rewrites_host: true,
+                refuses_local_addresses: false,
             });
         });
         self.add_backend(service, "all", protocol, endpoints).await

@@ -73,6 +73,7 @@ fn healthy_facts() -> DoctorFacts {
             machine: DnsResult::Exists,
         }),
         rebuild: Ok(None),
+        security: Ok(None),
         webhook: None,
         elsewhere: None,
         now: NOW,

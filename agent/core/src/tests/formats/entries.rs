@@ -56,6 +56,7 @@ variants! { command, COMMANDS, Command:
     Command::ObservedCalls(_) => "ObservedCalls",
     Command::Replication(_) => "Replication",
     Command::GatewayRecords(_) => "GatewayRecords",
+    Command::SetSecurityProfile(_) => "SetSecurityProfile",
 }
 variants! { replication, REPLICATION, ReplicationCommand:
     ReplicationCommand::Copy(_) => "Replication.Copy",
@@ -177,6 +178,7 @@ fn variant_names(whole: &Command) -> Vec<&'static str> {
         | Command::Deregister(_)
         | Command::Autopilot(_)
         | Command::Cluster(_)
+        | Command::SetSecurityProfile(_)
         | Command::VirtualAddress(_)
         | Command::GatewayRecords(_)
         | Command::ServiceRoutes(_) => {}

@@ -124,6 +124,9 @@ pub(super) fn all_commands() -> Vec<Command> {
         }]}),
     )));
     script.commands.push(Command::Restore(RestoreCommand::RecordConsulOrigin));
+    script.commands.push(Command::SetSecurityProfile(from_json(
+        json!({"Profile": "strict", "Except": ["entry-share"], "MeshGateways": ["border"]}),
+    )));
     script.commands
 }
 

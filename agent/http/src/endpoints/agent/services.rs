@@ -13,6 +13,7 @@ use lictor_api::{
 };
 use lictor_core::acl::Access;
 use lictor_local::{LocalState, RegistrationError, Source};
+use lictor_mesh::security::check_instance;
 use tokio::time::{Instant, timeout_at};
 
 use super::{change, maintenance_reason};
@@ -80,7 +81,7 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
     let replace = request.param("replace-existing-checks");
     let replace = replace.is_some_and(|value| parse_bool(value) != Some(false));
     let node = cx.agent.local.node();
-    let state = cx.agent.store.snapshot();
+    let (state, agent) = (cx.agent.store.snapshot(), cx.agent.clone());
     let admit = move |service: Option<&NodeService>| {
         let Some(service) = service else {
             let of_node = Access::Node { name: &node.name, write: true, synthetic: false };
@@ -94,7 +95,11 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
         if let Some(replaced) = state.catalog.service(&node.name, &service.id) {
             caller.authorize(&access(replaced, true))?;
         }
-        destination(service).map_or(Ok(()), |access| caller.authorize(&access))
+        destination(service).map_or(Ok(()), |access| caller.authorize(&access))?;
+        if agent.server().is_none() {
+            return Ok(());
+        }
+        agent.violations.enforce(&caller, check_instance(&state, &caller, &node.name, "", service))
     };
     let register = move |local: &LocalState| {
         local.register_service_if(definition, Source::Http, replace, admit)

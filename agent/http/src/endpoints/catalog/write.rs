@@ -9,6 +9,7 @@ use lictor_api::types::{
 };
 use lictor_core::{acl::Access, fsm::Command};
 use lictor_local::registration::{resolve_default_port, validate_upstreams, validate_weights};
+use lictor_mesh::security::{check_instance, check_node};
 
 use super::{
     Context, HttpError, Request, Response,
@@ -47,6 +48,14 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
     registration_permissions(&state, &registration)
         .iter()
         .try_for_each(|access| cx.authorize(access))?;
+    let RegisterRequest { node, address, service, skip_node_update, .. } = &registration;
+    let address =
+        if *skip_node_update && state.catalog.node(node).is_some() { "" } else { address };
+    cx.enforce(|caller| {
+        let of_instance =
+            service.iter().flat_map(|it| check_instance(&state, caller, node, address, it));
+        of_instance.chain(check_node(&state, caller, node, address)).collect()
+    })?;
     Response::json(&rename::register(&cx, &state, registration).await?)
 }
 

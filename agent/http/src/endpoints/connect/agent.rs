@@ -7,7 +7,7 @@ use lictor_api::{
     types::connect::{AuthorizeRequest, AuthorizeResponse},
 };
 use lictor_core::acl::Access;
-use lictor_mesh::intention;
+use lictor_mesh::{intention, security};
 
 use super::super::{Context, HttpError, Request, Response};
 use crate::{RequestExt, ResponseExt};
@@ -25,10 +25,16 @@ pub(crate) async fn get_leaf_certificate(
     cx.authorize(&Access::Leaf { service })?;
     let options = request.options()?;
     let (authority, _) = super::initialized_ca(&cx).await?;
+    let enforce =
+        || cx.enforce(|it| security::check_certificate(&cx.agent.store.snapshot(), it, service));
+    enforce()?;
     let wait = cx.wait(options.wait);
     let leaf = authority.service_leaf_certificate(service, options.index, wait).await?;
     // Authorize again, because permissions may have changed while the request was blocked.
     cx.authorize(&Access::Leaf { service })?;
+    if options.index > 0 {
+        enforce()?;
+    }
     let meta = QueryMeta {
         index: leaf.modify_index,
         known_leader: cx.server()?.known_leader(),

@@ -39,7 +39,8 @@ use lictor_runtime::pool;
 use serde_json::json;
 
 use super::super::{
-    Context, HttpError, Request, Response, config_entry::validate_change,
+    Context, HttpError, Request, Response,
+    config_entry::{enforce_profile, validate_change},
     write_warning::with_warning,
 };
 use super::sample_request::sample_request;
@@ -316,7 +317,9 @@ async fn upsert(
     }
     let is_l7 = !source.permissions.is_empty();
     let command = IntentionCommand::Upsert { destination, source };
-    let mut command = Command::Intention(Box::new(command));
+    let command = Command::Intention(Box::new(command));
+    let mut command =
+        enforce_profile(cx, SERVICE_INTENTIONS, &wanted.destination_name, command).await?;
     if is_l7 {
         command = validate_change(cx, command).await?;
     }
@@ -342,9 +345,12 @@ async fn require_unchanged_jwt(
 
 async fn delete(cx: &Context, source: &str, destination: &str) -> Result<(), HttpError> {
     cx.authorize(&Access::Intention { destination, write: true })?;
-    let [source, destination] = [source, destination].map(|name| fold(name).into_owned());
-    let command = IntentionCommand::Delete { destination, source };
-    match cx.propose(Command::Intention(Box::new(command))).await? {
+    let command = IntentionCommand::Delete {
+        destination: fold(destination).into(),
+        source: fold(source).into(),
+    };
+    let command = Command::Intention(Box::new(command));
+    match cx.propose(enforce_profile(cx, SERVICE_INTENTIONS, destination, command).await?).await? {
         true => Ok(()),
         false => Err(HttpError::NoIntention),
     }

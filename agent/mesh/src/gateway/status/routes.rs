@@ -20,6 +20,7 @@ use crate::{
         api_routes::{self, Rejections},
         builder::RouteBuilder,
         catalog::is_in_mesh,
+        guards::{Guards, RefusedTargets},
         route_entry::{RouteEntry, convert_rules},
     },
     routing::has_chain,
@@ -31,6 +32,8 @@ pub(super) struct RouteStatuses<'a> {
     viewer: Option<&'a Caller>,
     /// By the lower-case name of each parent gateway that exists.
     rejections: BTreeMap<String, Rejections<'a>>,
+    /// By the lower-case names of the gateway and its backend.
+    refused_targets: BTreeMap<String, BTreeMap<String, RefusedTargets>>,
 }
 
 impl<'a> RouteStatuses<'a> {
@@ -40,7 +43,8 @@ impl<'a> RouteStatuses<'a> {
         viewer: Option<&'a Caller>,
         entries: &[ConfigEntry],
     ) -> Self {
-        let mut statuses = Self { state, viewer, rejections: BTreeMap::new() };
+        let mut statuses =
+            Self { state, viewer, rejections: BTreeMap::new(), refused_targets: BTreeMap::new() };
         let mut by_gateway: BTreeMap<String, Vec<RouteEntry<'a>>> = BTreeMap::new();
         for route in entries.iter().filter_map(RouteEntry::of) {
             for (_, parent) in route.parents().filter(|(_, it)| statuses.may_read(&it.name)) {
@@ -61,7 +65,11 @@ impl<'a> RouteStatuses<'a> {
             if let Some(gateway) = state.config_entries.find::<ApiGateway>(&name) {
                 let mut topics = WatchSet::default();
                 let builder = RouteBuilder::new(state, &mut topics, &gateway.name);
-                statuses.rejections.insert(name, api_routes::compile(builder, gateway, routes).1);
+                let (routes, rejections) = api_routes::compile(builder, gateway, routes);
+                let refused =
+                    Guards::new(&gateway.name, &routes).refused_targets(state, &mut topics);
+                statuses.refused_targets.insert(name.clone(), refused);
+                statuses.rejections.insert(name, rejections);
             }
         }
         statuses
@@ -123,7 +131,25 @@ impl<'a> RouteStatuses<'a> {
             RouteEntry::Http(route) => self.find_missing_provider(route),
             RouteEntry::Tcp(_) => None,
         };
+        let problem = problem.or_else(|| self.find_refused_target(route));
         if is_partial && problem.is_none() { None } else { condition(problem) }
+    }
+
+    fn find_refused_target(&self, route: RouteEntry<'_>) -> Option<Problem> {
+        route.parents().find_map(|(_, parent)| {
+            let refused =
+                self.refused_targets.get(&*fold(&parent.name)).filter(|it| !it.is_empty())?;
+            route.services().into_iter().find_map(|written| {
+                let name = upstream_name::resolve(
+                    self.state,
+                    &mut WatchSet::default(),
+                    &parent.name,
+                    written,
+                );
+                let name = name.ok().filter(|it| self.may_read(it))?;
+                Some(("RefNotPermitted", refused.get(&*fold(&name))?.values().next()?.to_string()))
+            })
+        })
     }
 
     fn find_missing_provider(&self, route: &HttpRoute) -> Option<Problem> {

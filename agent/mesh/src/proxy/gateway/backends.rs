@@ -12,7 +12,7 @@ use lictor_core::state::{ConfigEntries, State, WatchSet};
 use super::service_backends::ServiceBackendCompiler;
 use crate::{
     chain::{self, is_http},
-    gateway::Backend,
+    gateway::{Backend, Guards},
     proxy::{
         config::{ClusterLimits, Entrance, ResolvedUpstream, Upstream, Upstreams},
         outbound::UpstreamCompiler,
@@ -30,6 +30,7 @@ pub(in crate::proxy) fn compile(
     registered: &NodeService,
     default_allow: bool,
     backends: &BTreeMap<String, Backend>,
+    guards: &Guards,
 ) -> Upstreams {
     let entries = &state.config_entries;
     let mut compiler = UpstreamCompiler::new(view);
@@ -37,6 +38,7 @@ pub(in crate::proxy) fn compile(
     let defaults = entries.find::<ServiceDefaults>(&registered.service);
     let connect_timeout = OpaqueConfig(&registered.proxy.config).milliseconds("connect_timeout_ms");
     let connect_timeout = connect_timeout.filter(|timeout| *timeout > Duration::ZERO);
+    let refused = guards.refused_targets(state, topics);
     let mut compiled = Upstreams::new();
     for (id, Backend { service, is_tcp, limits, rejection, kubernetes }) in backends {
         let mut settings = UpstreamSettings::read(service, None, defaults);
@@ -46,10 +48,17 @@ pub(in crate::proxy) fn compile(
         let wanted = kubernetes.as_ref().map_or(wanted, |backend| backend.protocol);
         let protocol = protocol_override(entries, service, &settings, wanted);
         let options = ChainOptions { protocol, ..view.chain_options(&settings) };
+        let refused = refused.get(&service.to_ascii_lowercase());
         let resolved = match (rejection, kubernetes) {
             (Some(reason), _) => Err(reason.clone()),
-            (None, Some(it)) => services.resolve(topics, it, service, options).map(Arc::new),
-            (None, None) => compiler.resolve_service(topics, service, None, options),
+            (None, Some(it)) => {
+                services.resolve(topics, it, service, options, refused).map(Arc::new)
+            }
+            (None, None) => compiler.resolve_service(topics, service, None, options).map(|whole| {
+                refused.map_or(whole, |it| {
+                    view.resolve_without(&view.chain(service, options), it).into()
+                })
+            }),
         };
         let upstream = Upstream {
             entrance: Entrance::Gateway,

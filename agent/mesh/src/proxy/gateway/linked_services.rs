@@ -9,7 +9,10 @@ use lictor_api::{
     mesh::v1,
     names::fold,
     spiffe::is_service_name,
-    types::config_entry::{self, SERVICE_DEFAULTS, TERMINATING_GATEWAY, TerminatingGateway},
+    types::{
+        config_entry::{self, SERVICE_DEFAULTS, TERMINATING_GATEWAY, TerminatingGateway},
+        security::Rule,
+    },
 };
 use lictor_core::{
     acl::{Access, Caller},
@@ -21,10 +24,13 @@ use crate::{
     proxy::{
         CompileOptions, policy::Policy, request_handling::RequestHandling, settings::OpaqueConfig,
     },
+    security::links::grants_server_certificate,
 };
 
 /// Maximum number of services of one gateway. Each one has a certificate that must be renewed.
 const MAX_SERVICES: usize = 4096;
+const OLD_GATEWAY: &str = "the gateway or its client agent is too old for the security rule \
+                           wildcard-links: upgrade both, or name the service in the entry";
 
 /// A service behind a terminating gateway.
 #[derive(Debug, Clone)]
@@ -43,6 +49,7 @@ pub struct LinkSettings {
     pub idle_timeout: Option<Duration>,
     pub tls: Option<v1::OriginTls>,
     pub rewrites_host: bool,
+    pub refuses_local_addresses: bool,
 }
 
 pub(super) fn compile(
@@ -63,8 +70,11 @@ pub(super) fn compile(
         // The gateway's token may read its own entry, but not the services that a wildcard finds.
         let wildcard = listed.get(ALL_SERVICES).filter(|_| is_readable);
         let Some(listing) = named.or(wildcard) else { continue };
-        let settings = check_link(name, options.viewer, served).and_then(|()| {
+        let settings = check_link(state, name, options.viewer, served).and_then(|()| {
             let tls = origin_tls(listing)?;
+            if refuses_local_addresses(state, listing) && !options.supports_address_guard {
+                return Err(OLD_GATEWAY.to_owned());
+            }
             served += 1;
             Ok(compile_settings(state, topics, name, tls, listing, options.admits_by_default()))
         });
@@ -73,13 +83,18 @@ pub(super) fn compile(
     services
 }
 
-fn check_link(service: &str, viewer: Option<&Caller>, served: usize) -> Result<(), String> {
+fn check_link(
+    state: &State,
+    service: &str,
+    viewer: Option<&Caller>,
+    served: usize,
+) -> Result<(), String> {
     if !is_service_name(service) {
         return Err(
             "a mesh service needs a name of 1 to 128 letters, digits, '-', '_' or '.'".into()
         );
     }
-    if let Some(viewer) = viewer {
+    if let Some(viewer) = viewer.filter(|it| !grants_server_certificate(state, it, service)) {
         viewer.authorize(&Access::Leaf { service }).map_err(|denied| denied.to_string())?;
     }
     if served >= MAX_SERVICES {
@@ -89,6 +104,10 @@ fn check_link(service: &str, viewer: Option<&Caller>, served: usize) -> Result<(
         ));
     }
     Ok(())
+}
+
+fn refuses_local_addresses(state: &State, listing: &config_entry::LinkedService) -> bool {
+    listing.name == ALL_SERVICES && state.cluster.security.enforces(Rule::WildcardLinks)
 }
 
 fn origin_tls(listing: &config_entry::LinkedService) -> Result<Option<v1::OriginTls>, String> {
@@ -124,5 +143,6 @@ fn compile_settings(
         idle_timeout: config.milliseconds("local_idle_timeout_ms"),
         tls,
         rewrites_host: !listing.disable_auto_host_rewrite,
+        refuses_local_addresses: refuses_local_addresses(state, listing),
     }
 }

@@ -13,7 +13,7 @@ use lictor_core::state::{State, Topic, WatchSet};
 use prost::Message as _;
 
 use crate::{
-    gateway::ServiceBackend,
+    gateway::{RefusedTargets, ServiceBackend},
     intention,
     proxy::{
         config::{Endpoint, ResolvedUpstream},
@@ -59,6 +59,7 @@ impl<'a> ServiceBackendCompiler<'a> {
         backend: &ServiceBackend,
         service: &str,
         chain_options: ChainOptions<'_>,
+        refused: Option<&RefusedTargets>,
     ) -> Result<ResolvedUpstream, String> {
         self.check_limits()?;
         topics.add(backend.key.endpoints_topic());
@@ -86,7 +87,7 @@ impl<'a> ServiceBackendCompiler<'a> {
                 ..shared.chain.confined_to(service)
             });
             let chain = confined.as_ref().unwrap_or(&shared.chain);
-            self.resolve_chain(chain, &port, service, &route.namespace)
+            self.resolve_chain(chain, &port, service, &route.namespace, refused)
         } else {
             let pods = port.select_pods(|_| true).pods.into_iter().map(|(_, endpoint)| endpoint);
             let endpoints = pods.chain(plaintext_endpoints(&port)).collect();
@@ -140,11 +141,15 @@ impl<'a> ServiceBackendCompiler<'a> {
         port: &PortRoute<'_>,
         service: &str,
         namespace: &str,
+        refused: Option<&RefusedTargets>,
     ) -> ResolvedUpstream {
         let find_candidates = |target: &TargetSelector<'_>| {
             let instances = || self.state.catalog.connect_instances(target.service);
             if !target.is_local(service) {
                 self.check_owner(target.service, namespace)?;
+                if let Some(violation) = refused.and_then(|it| it.get(target.service)) {
+                    return Err(violation.to_string());
+                }
                 return self.view.find_candidates(target);
             }
             let mut candidates = port.find_candidates(target, instances);

@@ -31,6 +31,7 @@ use crate::{
     },
     remote::RemoteKey,
     routing::{SubsetFilter, route_to_service, service_key},
+    security::subset_share::SubsetShare,
     server_name::{datacenter_pattern, destination_subset, server_name},
 };
 
@@ -54,11 +55,11 @@ pub(super) fn of_linked_services(
         let mut add = |subset: &str, endpoints: Vec<Endpoint>| {
             let resolved = resolve_external(view, service, endpoints);
             let name = server_name(service, subset, &view.datacenter, &view.trust_domain);
-            backends.add(name, service, service, Arc::new(resolved));
+            backends.add(name, service, service, Arc::new(resolved))
         };
         for_each_subset(view, key.as_str(), |target| {
             let registered = registered_endpoints(view, link, target);
-            add(target.subset_name, registered.chain(addresses.iter().map(endpoint_at)).collect());
+            add(target.subset_name, registered.chain(addresses.iter().map(endpoint_at)).collect())
         });
         for address in &addresses {
             add(&destination_subset(&address.address), vec![endpoint_at(address)]);
@@ -83,7 +84,7 @@ pub(super) fn of_mesh(
         for_each_subset(view, service, |target| {
             let name =
                 server_name(service, target.subset_name, &view.datacenter, &view.trust_domain);
-            backends.add(name, service, "", view.resolve_passthrough(target));
+            backends.add(name, service, "", view.resolve_passthrough(target))
         });
     }
     let datacenters = view.remote.gateway_datacenters();
@@ -111,8 +112,15 @@ impl<'a> Backends<'a> {
         Self { view, defaults: entries.find(name), connect_timeout, upstreams: Upstreams::new() }
     }
 
-    fn add(&mut self, name: String, service: &str, linked: &str, resolved: Arc<ResolvedUpstream>) {
-        let entries = &self.view.entries;
+    /// Returns the number of endpoints.
+    fn add(
+        &mut self,
+        name: String,
+        service: &str,
+        linked: &str,
+        resolved: Arc<ResolvedUpstream>,
+    ) -> usize {
+        let (entries, count) = (&self.view.entries, resolved.endpoint_count());
         let mut settings = UpstreamSettings::read(service, None, self.defaults);
         let local = entries.find::<ServiceDefaults>(linked).map(|it| it.local_connect_timeout_ms);
         let timeouts = [
@@ -130,24 +138,34 @@ impl<'a> Backends<'a> {
             settings: settings.for_clusters(self.view.datacenter.clone()),
             resolved,
         });
+        count
     }
 }
 
-/// Visits all instances of `service`, and then each of its subsets that has a valid filter.
-fn for_each_subset(view: &MeshView, service: &str, mut visit: impl FnMut(&TargetSelector<'_>)) {
-    let (all, resolver) =
-        (ResolverSubset::default(), view.entries.find::<ServiceResolver>(service));
-    let subsets = resolver.iter().flat_map(|it| &it.subsets).map(|(name, it)| (name.as_str(), it));
-    for (subset_name, definition) in [("", &all)].into_iter().chain(subsets) {
-        let Ok(subset) = SubsetFilter::compile(definition) else { continue };
-        visit(&TargetSelector {
+/// Visits all instances of `service`, and then the subsets that have a valid filter and fit into its
+/// share. `visit` returns the number of endpoints.
+fn for_each_subset(
+    view: &MeshView,
+    service: &str,
+    mut visit: impl FnMut(&TargetSelector<'_>) -> usize,
+) {
+    let mut count = |subset_name: &str, definition: &ResolverSubset| {
+        let subset = SubsetFilter::compile(definition).ok()?;
+        Some(visit(&TargetSelector {
             service,
             remote: None,
             subset_name,
             definition,
             subset,
             origin: None,
-        });
+        }))
+    };
+    let mut share = SubsetShare::new(count("", &ResolverSubset::default()).unwrap_or_default());
+    let resolver = view.entries.find::<ServiceResolver>(service);
+    for (name, definition) in resolver.iter().flat_map(|it| &it.subsets) {
+        if count(name, definition).is_some_and(|endpoints| !share.take(endpoints)) {
+            break;
+        }
     }
 }
 

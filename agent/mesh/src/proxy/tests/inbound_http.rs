@@ -229,7 +229,8 @@ fn sidecar_without_http_support_denies_what_it_cannot_enforce() {
     let (loopback, unknown) = (json!({"URI": "localhost:1"}), json!({"Service": {"Name": "x"}}));
     for target in [&loopback, &unknown] {
         let optional = json!([ext_authz("GrpcService", target, false)]);
-        assert_eq!(compile_old(optional), (true, vec![false, true]));
+        // The denial of `a` covers `a-sidecar-proxy`.
+        assert_eq!(compile_old(optional), (true, vec![false, false, true]));
         let extensions = json!([ext_authz("GrpcService", target, true)]);
         assert_eq!(compile_old(extensions), (false, Vec::new()));
     }

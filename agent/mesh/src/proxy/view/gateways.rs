@@ -1,9 +1,10 @@
-//! Resolves the addresses of destinations, and the backends of mesh gateways.
+//! Resolves the addresses of destinations, and the backends of gateways.
 
 use std::sync::Arc;
 
 use super::MeshView;
 use crate::{
+    gateway::RefusedTargets,
     proxy::{
         cache::{SharedChain, UpstreamKey},
         config::{Endpoint, ResolvedUpstream},
@@ -28,6 +29,17 @@ impl MeshView {
             let target = TargetSelector { subset_name, subset, ..*target };
             self.reader().add_terminating_gateways(&mut candidates, &target, link)?;
             Ok(candidates.share())
+        })
+    }
+
+    pub(in crate::proxy) fn resolve_without(
+        &self,
+        chain: &SharedChain,
+        refused: &RefusedTargets,
+    ) -> ResolvedUpstream {
+        self.resolve_with(&chain.chain, &|target| match refused.get(target.service) {
+            Some(violation) => Err(violation.to_string()),
+            None => self.find_authorized(chain, target),
         })
     }
 

@@ -1,0 +1,148 @@
+//! The rules of the security profile for the writes of one team.
+
+mod fixture;
+mod random_writes;
+
+use lictor_api::types::security::Profile;
+use serde_json::{Value, json};
+
+use self::fixture::{SharedMesh, Write, direct_proxy, entry, proxy, registrations};
+use super::acl::ROOT_TOKEN;
+
+fn request(line: &str) -> Write {
+    (line.to_owned(), Value::Null)
+}
+
+/// Returns each request of the team `blog` with the rule that it breaks.
+fn takeovers() -> Vec<(&'static str, Write)> {
+    let source = json!({"Sources": [{"Name": "blog", "Action": "allow"}]});
+    let exact = "/v1/connect/intentions/exact?source=shop&destination=Orders";
+    let mut all = vec![
+        ("name-spelling", entry("service-intentions", "Orders", source)),
+        ("name-spelling", entry("service-router", "Orders", json!({}))),
+        ("name-spelling", request("DELETE /v1/config/service-splitter/Orders")),
+        ("name-spelling", request("DELETE /v1/config/service-defaults/Payments")),
+        ("name-spelling", (format!("PUT {exact}"), json!({"Action": "deny"}))),
+        ("name-spelling", request(&format!("DELETE {exact}"))),
+        ("name-spelling", request("GET /v1/agent/connect/ca/leaf/Orders")),
+        ("name-spelling", entry("service-resolver", "Remote", json!({}))),
+        ("linked-destination", entry("service-defaults", "blog-feed", json!({}))),
+        ("linked-destination", request("DELETE /v1/config/service-defaults/blog-feed")),
+        ("linked-destination", request("DELETE /v1/config/service-defaults/blog-feed?cas=9999")),
+    ];
+    for instance in [json!({"Service": "Orders"}), proxy("blog-x", "Orders")] {
+        all.extend(registrations(&instance).map(|it| ("name-spelling", it)));
+    }
+    all
+}
+
+fn strict_violations() -> Vec<(&'static str, Write)> {
+    let mut all = vec![
+        ("entry-spelling", request("GET /v1/agent/connect/ca/leaf/Cron")),
+        ("reserved-suffix", request("GET /v1/agent/connect/ca/leaf/blog-job.prod")),
+        ("reserved-suffix", entry("service-defaults", "blog-job.prod", json!({}))),
+        ("required-authorization", request("DELETE /v1/config/service-defaults/wiki")),
+    ];
+    for (rule, instance) in [
+        ("mesh-gateways", json!({"Kind": "mesh-gateway", "Service": "blog-gateway", "Port": 1})),
+        ("direct-address", direct_proxy("blog")),
+    ] {
+        all.extend(registrations(&instance).map(|it| (rule, it)));
+    }
+    all
+}
+
+#[tokio::test]
+async fn takeovers_are_refused_in_both_profiles_and_other_violations_are_listed() {
+    for profile in [Profile::Consul, Profile::Strict] {
+        let mesh = SharedMesh::start(profile, &[]).await;
+        for (rule, write) in takeovers() {
+            mesh.expect(&mesh.blog, &write, Some(rule)).await;
+        }
+        let is_strict = profile == Profile::Strict;
+        for (rule, write) in strict_violations() {
+            mesh.expect(&mesh.blog, &write, is_strict.then_some(rule)).await;
+            let report =
+                mesh.send(ROOT_TOKEN, &request("GET /v1/internal/security?all")).await.json();
+            let mut listed = report["Violations"].as_array().unwrap().iter();
+            assert!(
+                listed.any(|it| it["Rule"] == rule && it["IsEnforced"] == is_strict),
+                "{rule}: {report}"
+            );
+        }
+        mesh.agent.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn strict_profile_accepts_owners_administrators_and_exceptions() {
+    let mesh = SharedMesh::start(Profile::Strict, &["mesh-gateways"]).await;
+    let own = [
+        json!({"Service": "blog-API"}),
+        json!({"Kind": "mesh-gateway", "Service": "blog-gateway", "Port": 1}),
+    ];
+    for write in own.iter().flat_map(registrations).chain([
+        entry("service-defaults", "blog-api", json!({})),
+        entry("service-resolver", "blog", json!({"Redirect": {"Service": "blog-v2"}})),
+        request("GET /v1/agent/connect/ca/leaf/report.prod"),
+    ]) {
+        mesh.expect(&mesh.blog, &write, None).await;
+    }
+    for (_, write) in strict_violations() {
+        mesh.expect(ROOT_TOKEN, &write, None).await;
+    }
+    mesh.agent.stop().await;
+}
+
+#[tokio::test]
+async fn guarded_team_cannot_claim_a_public_canary() {
+    let mesh = SharedMesh::start(Profile::Consul, &[]).await;
+    let rules = r#"service "orders" { policy = "write" } service_prefix "" { policy = "read" }"#;
+    let orders = mesh.agent.create_token_with_rules("orders", rules).await;
+    let failover =
+        |name| entry("service-resolver", name, json!({"Failover": {"*": {"Service": "blog-v2"}}}));
+    mesh.expect(&mesh.blog, &failover("blog"), None).await;
+    mesh.expect(&orders, &failover("orders"), Some("gateway-jwt")).await;
+    mesh.agent.stop().await;
+}
+
+#[tokio::test]
+async fn route_that_stops_the_calls_of_a_split_gets_a_warning() {
+    let mesh = SharedMesh::start(Profile::Strict, &[]).await;
+    let splits = json!({"Splits": [{"Weight": 50}, {"Weight": 50, "Service": "blog-v2"}]});
+    mesh.expect(&mesh.blog, &entry("service-splitter", "blog", splits), None).await;
+    for (prefix, is_refused) in [("/", false), ("/preview", true)] {
+        let matches = json!([{"Path": {"Match": "prefix", "Value": prefix}}]);
+        let rules = json!([{"Matches": matches, "Services": [{"Name": "blog-v2"}]}]);
+        let route = json!({"Parents": [{"Name": "edge"}], "Hostnames": ["next"], "Rules": rules});
+        let response = mesh.send(ROOT_TOKEN, &entry("http-route", "preview", route)).await;
+        let warning = response.header("x-lictor-warning").unwrap_or_default();
+        assert_eq!(warning.contains("gateway-conditions"), is_refused, "{warning}");
+    }
+    mesh.agent.stop().await;
+}
+
+#[tokio::test]
+async fn entries_of_one_token_have_a_share() {
+    let mesh = SharedMesh::start(Profile::Strict, &[]).await;
+    let large = |number| {
+        let source = json!({"Name": "shop", "Action": "allow", "Description": "x".repeat(500)});
+        let mut sources = vec![source; 800];
+        (0..).zip(&mut sources).for_each(|(at, it)| it["Name"] = format!("caller-{at}").into());
+        entry("service-intentions", &format!("blog-{number}"), json!({"Sources": sources}))
+    };
+    for number in 0..20 {
+        mesh.expect(ROOT_TOKEN, &large(number), None).await;
+    }
+    mesh.expect(&mesh.blog, &large(20), Some("entry-share")).await;
+    for number in 0..6 {
+        mesh.expect(
+            &mesh.blog,
+            &request(&format!("DELETE /v1/config/service-intentions/blog-{number}")),
+            None,
+        )
+        .await;
+    }
+    mesh.expect(&mesh.blog, &large(20), None).await;
+    mesh.agent.stop().await;
+}

@@ -1,0 +1,266 @@
+//! The entries of one team do not bypass or exhaust the configuration of another.
+
+use lictor_api::types::security::{Profile, SecuritySettings};
+use lictor_core::fsm::{ClusterCommand, FEATURE_LEVEL};
+
+use super::{
+    gateways::{api_snapshot, assert_wakes, http_listener, parents, registration, snapshot},
+    transparent::state_with_services,
+    *,
+};
+use crate::{
+    fixtures::{self, entry, inspect},
+    intention,
+    remote::resolver_targets,
+    security::stored,
+};
+
+fn upsert(kind: &str, name: &str, fields: Value) -> Command {
+    Command::ConfigEntry(Box::new(ConfigEntryCommand::Upsert {
+        entry: entry(kind, name, fields),
+        expected: None,
+    }))
+}
+
+fn redirect(from: &str, to: &str) -> Command {
+    upsert("service-resolver", from, json!({"Redirect": {"Service": to}}))
+}
+
+fn allow(from: &str, to: &str) -> Command {
+    upsert("service-intentions", to, json!({"Sources": [{"Name": from, "Action": "allow"}]}))
+}
+
+fn mesh(profile: Profile) -> State {
+    let mut state = state_with_services(&["blog", "blog-v2", "orders", "orders-v2"]);
+    apply(
+        &mut state,
+        Command::Cluster(ClusterCommand { id: "id".into(), feature_level: FEATURE_LEVEL }),
+    );
+    apply(&mut state, Command::SetSecurityProfile(SecuritySettings { profile, ..<_>::default() }));
+    state
+}
+
+/// `blog` has an open route on the listener `public`.
+fn with_orders_route(profile: Profile, listener: &str, mut rules: Value) -> State {
+    let mut state = mesh(profile);
+    let listeners = [http_listener("public", 80, ""), http_listener("staff", 81, "")];
+    apply(&mut state, upsert("api-gateway", "edge", json!({"Listeners": listeners})));
+    rules
+        .as_array_mut()
+        .unwrap()
+        .iter_mut()
+        .for_each(|it| it["Services"] = json!([{"Name": "orders"}]));
+    for (name, listener, rules) in
+        [("blog", "public", json!([{"Services": [{"Name": "blog"}]}])), ("orders", listener, rules)]
+    {
+        let route = json!({"Parents": parents(listener), "Hostnames": [name], "Rules": rules});
+        apply(&mut state, upsert("http-route", name, route));
+    }
+    state
+}
+
+fn jwt_rule() -> Value {
+    json!({"Filters": {"JWT": {"Providers": [{"Name": "login"}]}}})
+}
+
+/// Returns the service that gets the calls for `backend`, or an empty string.
+fn reached(state: &State, backend: &str) -> String {
+    let upstream =
+        api_snapshot(state).upstreams.into_iter().find(|it| it.service == backend).unwrap();
+    upstream.endpoints.iter().filter_map(|it| it.spiffe_id.rsplit('/').next()).collect()
+}
+
+#[test]
+fn redirect_needs_the_conditions_of_the_target_or_an_intention() {
+    let narrow = json!({"Matches": [{"Path": {"Match": "prefix", "Value": "/status"}}]});
+    let edited = json!({"Filters": {"Headers": [{"Remove": ["x-admin"]}]}});
+    for (listener, rules, served) in [
+        ("public", json!([{}]), [true, true]),
+        ("public", json!([narrow]), [true, false]),
+        ("public", json!([edited]), [true, false]),
+        ("staff", json!([{}]), [true, false]),
+        ("public", json!([jwt_rule()]), [false, false]),
+        ("public", json!([narrow, jwt_rule()]), [false, false]),
+    ] {
+        for (profile, is_served) in [Profile::Consul, Profile::Strict].into_iter().zip(served) {
+            let mut state = with_orders_route(profile, listener, rules.clone());
+            apply(&mut state, redirect("blog", "orders"));
+            assert_eq!(
+                reached(&state, "blog") == "orders",
+                is_served,
+                "{profile} {listener} {rules}"
+            );
+            assert_eq!(reached(&state, "orders"), "orders");
+            let reported = stored::in_traffic(inspect(&state, None));
+            assert_eq!(
+                reported.first().map(|it| it.is_enforced),
+                (!served[1]).then_some(!is_served)
+            );
+            if !is_served {
+                assert_wakes(
+                    &mut state,
+                    &registration(ServiceKind::ApiGateway),
+                    allow("blog", "orders"),
+                );
+                assert_eq!(reached(&state, "blog"), "orders");
+            }
+        }
+    }
+}
+
+#[test]
+fn guard_covers_canaries_and_each_step_of_a_chain() {
+    for (commands, expected) in [
+        (vec![redirect("blog", "blog-v2")], "blog-v2"),
+        (vec![redirect("blog", "Orders-V2")], ""),
+        (vec![redirect("blog", "orders"), allow("orders", "orders-v2")], ""),
+        (vec![redirect("blog", "orders"), allow("blog", "orders")], "orders-v2"),
+        (vec![redirect("blog", "alias"), redirect("alias", "orders"), allow("blog", "orders")], ""),
+    ] {
+        let mut state = with_orders_route(Profile::Strict, "public", json!([jwt_rule()]));
+        apply(&mut state, redirect("orders", "orders-v2"));
+        commands.into_iter().for_each(|it| apply(&mut state, it));
+        assert_eq!([reached(&state, "blog"), reached(&state, "orders")], [expected, "orders-v2"]);
+    }
+}
+
+#[test]
+fn proxy_name_inherits_restrictions_but_no_access() {
+    let limited = json!([{"Action": "allow", "HTTP": {"PathExact": "/"}}]);
+    let sources = json!([
+        {"Name": "web", "Action": "deny"}, {"Name": "api", "Permissions": limited},
+        {"Name": "job", "Action": "allow"}, {"Name": "*.prod", "Action": "deny"},
+        {"Name": "old", "Action": "deny"}, {"Name": "old-sidecar-proxy", "Action": "allow"},
+    ]);
+    let mut state = State::default();
+    apply(&mut state, upsert("service-intentions", "db", json!({"Sources": sources})));
+    for default_allow in [true, false] {
+        let policy = Policy::compile(&state, &mut WatchSet::default(), "db", default_allow);
+        for (name, expected) in [
+            ("Web", false),
+            ("api", false),
+            ("x.prod", false),
+            ("old", true),
+            ("job", default_allow),
+        ] {
+            let name = format!("{name}-sidecar-proxy");
+            let rule = policy
+                .rules
+                .iter()
+                .find(|it| lictor_api::namespace::Pattern::parse(&it.source).matches(&name));
+            let in_proxy = rule.map_or(default_allow, |it| it.allow || it.http.is_some());
+            let on_server = intention::decide(&state, &name, "db", default_allow).allow;
+            assert_eq!([in_proxy, on_server], [expected; 2], "{name} {default_allow}");
+        }
+    }
+}
+
+fn with_subsets(count: usize) -> State {
+    let mut state = mesh(Profile::Consul);
+    for node in 1..100 {
+        register(
+            &mut state,
+            &format!("vm{node}"),
+            sidecar_for_service("blog", 1),
+            CheckStatus::Passing,
+        );
+    }
+    let subsets = Value::from_iter((0..count).map(|it| (format!("s{it:03}"), json!({}))));
+    for service in ["blog", "orders"] {
+        apply(&mut state, upsert("service-resolver", service, json!({"Subsets": subsets})));
+    }
+    state
+}
+
+#[test]
+fn subsets_beyond_the_share_are_omitted_and_reported() {
+    let (mut state, gateway) = (with_subsets(500), registration(ServiceKind::MeshGateway));
+    register(&mut state, "border", gateway.clone(), CheckStatus::Passing);
+    let backends = snapshot(&state, &gateway, None).upstreams;
+    let subsets = |service| backends.iter().filter(|it| it.service == service).count() - 1;
+    assert_eq!([subsets("blog"), subsets("orders")], [160, 500]);
+    let reported = stored::in_traffic(inspect(&state, None));
+    assert!(matches!(&reported[..], [it] if it.problem.contains("omits \"s160\"")), "{reported:?}");
+}
+
+#[test]
+fn large_router_leaves_room_for_later_upstreams() {
+    let (mut state, mut web) = (with_subsets(400), web_proxy());
+    let route = |it| json!({"Match": {"HTTP": {"PathExact": format!("/{it}")}}, "Destination": {"ServiceSubset": format!("s{it:03}")}});
+    apply(&mut state, upsert("service-defaults", "blog", json!({"Protocol": "http"})));
+    apply(
+        &mut state,
+        upsert("service-router", "blog", json!({"Routes": Vec::from_iter((0..400).map(route))})),
+    );
+    let upstream = |(name, local_bind_port): (&str, u16)| RegisteredUpstream {
+        destination_name: name.into(),
+        local_bind_port,
+        ..<_>::default()
+    };
+    web.proxy.upstreams =
+        ["blog", "blog", "blog", "blog", "orders"].into_iter().zip(1..).map(upstream).collect();
+    let upstreams = compile(&state, &web).upstreams;
+    assert!(upstreams["blog:127.0.0.1:1"].unsupported.contains("fewer subsets"));
+    assert_eq!(upstreams["orders:127.0.0.1:5"].endpoints.len(), 1);
+}
+
+#[test]
+fn long_failover_list_leaves_subscriptions_for_other_resolvers() {
+    let mut state = State::default();
+    for (name, count) in [("blog", 500), ("orders", 3)] {
+        let targets = Vec::from_iter(
+            (0..count).map(|it| json!({"Service": format!("{name}{it}"), "Datacenter": "dc2"})),
+        );
+        apply(
+            &mut state,
+            upsert("service-resolver", name, json!({"Failover": {"*": {"Targets": targets}}})),
+        );
+    }
+    let found = resolver_targets(&state.config_entries, "dc1", 50);
+    assert_eq!(found.len(), 50);
+    assert!(
+        found.contains(&RemoteKey::new("dc2", "orders2"))
+            && found.contains(&RemoteKey::mesh_gateways("dc2"))
+    );
+}
+
+#[test]
+fn strict_links_need_no_write_permission_and_guard_the_wildcard() {
+    let viewer = caller_with_rules(
+        r#"service "edge" { policy = "write" } service_prefix "" { policy = "read" }"#,
+    );
+    // Each result is that of `found` and `named`: whether it is served, and with the guard.
+    for (profile, supports_address_guard, expected) in [
+        (Profile::Consul, true, [None, None]),
+        (Profile::Strict, true, [Some(true), Some(false)]),
+        (Profile::Strict, false, [None, Some(false)]),
+    ] {
+        let mut state = mesh(profile);
+        for name in ["found", "named"] {
+            fixtures::register_instance(
+                &mut state,
+                json!({"Service": name, "Address": "::ffff:127.0.0.1", "Port": 1}),
+                "passing",
+            );
+        }
+        apply(
+            &mut state,
+            upsert(
+                "terminating-gateway",
+                "edge",
+                json!({"Services": [{"Name": "*"}, {"Name": "named"}]}),
+            ),
+        );
+        let options =
+            CompileOptions { viewer: Some(&viewer), supports_address_guard, ..TEST_OPTIONS };
+        let gateway = registration(ServiceKind::TerminatingGateway);
+        let linked =
+            TestStream::default().next_update(&state, &gateway, options).0.unwrap().linked_services;
+        let guards =
+            linked.iter().map(|it| it.problem.is_empty().then_some(it.refuses_local_addresses));
+        assert_eq!(Vec::from_iter(guards), expected);
+        assert!(
+            matches!(&stored::in_traffic(inspect(&state, None))[..], [it] if it.service == "found")
+        );
+    }
+}

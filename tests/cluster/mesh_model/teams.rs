@@ -1,0 +1,53 @@
+//! Switches the security profile, and makes the requests of another team.
+
+use serde_json::{Value, json};
+
+use super::{
+    deployment::{Deployment, put},
+    model::Model,
+    topology::{Dc, Node},
+};
+use crate::federation::{self, get, wait_for};
+
+pub(super) fn set_profile(mesh: &Deployment, model: &Model) {
+    let profile = if model.is_strict { "strict" } else { "consul" };
+    for node in Node::all().filter(|it| matches!(it, Node::Server(Dc::Dc1, _))) {
+        mesh.machine(node).write_config("profile.json", &json!({"security": {"profile": profile}}));
+        put(mesh.machine(node), "/v1/agent/reload", &Value::Null);
+    }
+    for dc in Dc::ALL {
+        wait_for("the profile on all servers", || {
+            let report = get(mesh.server(model, dc), "/v1/internal/security")?;
+            let is_set = report["Settings"]["Profile"] == profile
+                && report["UnansweredServers"] == json!([]);
+            if is_set { Ok(()) } else { Err(report.to_string()) }
+        });
+    }
+}
+
+pub(super) fn intrude(mesh: &Deployment, model: &Model) {
+    let write = json!({"policy": "write", "intentions": "write"});
+    let rules = json!({"service": {"DB": write, "blog": write}}).to_string();
+    let name = format!("intruder-{}", rand::random::<u64>());
+    // A write in the secondary returns once both datacenters have it.
+    let secondary = mesh.server(model, Dc::Dc2);
+    put(secondary, "/v1/acl/policy", &json!({"Name": name, "Rules": rules}));
+    let request = json!({"Policies": [{"Name": name}]});
+    let token = wait_for("a new token", || federation::put(secondary, "/v1/acl/token", &request));
+    let secret = token["SecretID"].as_str().unwrap();
+    let commands = [
+        "config delete -kind service-resolver -name DB",
+        "config delete -kind service-defaults -name DB",
+    ];
+    let gateway =
+        model.is_strict.then_some("services register -kind mesh-gateway -name blog -port 9");
+    for dc in Dc::ALL {
+        for command in commands.into_iter().chain(gateway) {
+            let output = mesh.server(model, dc).sh(&format!("consul {command} -token {secret}"));
+            assert!(
+                String::from_utf8_lossy(&output.stderr).contains("security rule"),
+                "{command}: {output:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! An administrator reviews the strict profile, and switches a federation to it.
+
+use harness::within;
+use serde_json::{Value, json};
+
+use super::{
+    acl::{primary_with_acls, replicating_with, with_acls},
+    member::{LIMIT, MANAGEMENT, Member, assert_response},
+};
+use crate::text;
+
+fn reload_with(server: &Member, config: &Value) {
+    server.agent.write_config("security.json", config);
+    server.must_run("reload");
+}
+
+#[track_caller]
+fn wait_for_review(member: &Member, code: i32, fragment: &str) {
+    within(LIMIT, fragment, || {
+        let output = member.run("doctor -security");
+        (output.status.code() == Some(code) && text(&output).contains(fragment)).then_some(())
+    });
+}
+
+#[test]
+fn profile_of_the_primary_applies_everywhere_until_it_is_changed() {
+    let mut primary = primary_with_acls();
+    let secondary = primary.secondary("dc2", &replicating_with(MANAGEMENT));
+    let client = secondary.client(&with_acls(&json!({"tokens": {"agent": MANAGEMENT}})));
+    let token = secondary
+        .must("PUT /v1/acl/token", &json!({"ServiceIdentities": [{"ServiceName": "border"}]}));
+    let register = |member: &Member, port: u16| {
+        let gateway = json!({"Kind": "mesh-gateway", "Name": "border", "Port": port});
+        member.send_as(
+            token["SecretID"].as_str().unwrap(),
+            "PUT /v1/agent/service/register",
+            &gateway,
+        )
+    };
+    wait_for_review(&client, 0, "No stored record");
+    assert_response(&register(&client, 1), 200, &[]);
+    wait_for_review(
+        &client,
+        0,
+        &format!(
+            "strict would refuse: request of the token {}",
+            token["AccessorID"].as_str().unwrap()
+        ),
+    );
+    primary.must_run("snapshot save before.snap");
+
+    let strict = json!({"security": {"profile": "strict"}});
+    reload_with(&secondary, &strict);
+    wait_for_review(&client, 1, "move the block to the servers of the primary");
+    reload_with(&secondary, &json!({}));
+    reload_with(&primary, &strict);
+    wait_for_review(&client, 0, "the profile is strict");
+    assert_response(&register(&secondary, 2), 403, &["security.mesh_gateways"]);
+    register(&client, 2);
+    within(LIMIT, "the client's finding", || {
+        text(&client.run("doctor")).contains("is not listed").then_some(())
+    });
+    assert_eq!(secondary.get("/v1/catalog/service/border")[0]["ServicePort"], 1);
+
+    reload_with(&primary, &json!({}));
+    primary.must_run("snapshot save strict.snap");
+    primary.must_run("snapshot restore before.snap");
+    primary.restart();
+    wait_for_review(&primary, 0, "the profile is strict");
+    let replacement = primary_with_acls();
+    replacement
+        .must_run(&format!("snapshot restore {}/strict.snap", primary.agent.dir().display()));
+    wait_for_review(&replacement, 0, "the profile is strict");
+
+    reload_with(&primary, &json!({"security": {"profile": "strict", "mesh_gateways": ["border"]}}));
+    within(LIMIT, "the listed gateway", || (register(&secondary, 3).status == 200).then_some(()));
+    reload_with(&primary, &json!({"security": {"profile": "consul"}}));
+    wait_for_review(&client, 0, "the profile is consul");
+}
+
+#[test]
+fn bypass_of_a_jwt_appears_in_the_warning_the_status_and_the_diagnoses() {
+    let server = primary_with_acls();
+    server.write(&json!({"Kind": "jwt-provider", "Name": "login", "JSONWebKeySet": {"Local": {"Filename": "/keys"}}}));
+    server.write(&json!({"Kind": "api-gateway", "Name": "edge", "Listeners": [{"Name": "l", "Port": 1, "Protocol": "http"}]}));
+    server.must("PUT /v1/agent/service/register", &json!({"Kind": "api-gateway", "Name": "edge"}));
+    for (name, filters) in
+        [("blog", json!({})), ("orders", json!({"JWT": {"Providers": [{"Name": "login"}]}}))]
+    {
+        server.must(
+            "PUT /v1/agent/service/register",
+            &json!({"Name": name, "Port": 1, "Connect": {"Native": true}}),
+        );
+        server.write(&json!({"Kind": "http-route", "Name": name, "Parents": [{"Name": "edge"}],
+            "Hostnames": [name], "Rules": [{"Services": [{"Name": name}], "Filters": filters}]}));
+    }
+    let resolver =
+        json!({"Kind": "service-resolver", "Name": "blog", "Redirect": {"Service": "orders"}});
+    std::fs::write(server.agent.dir().join("blog.json"), resolver.to_string()).unwrap();
+    for is_reported in [true, false] {
+        for command in [
+            "config write blog.json",
+            "config read -kind http-route -name blog",
+            "doctor",
+            "explain edge blog",
+        ] {
+            let output = text(&server.run(command));
+            assert_eq!(output.contains("bypasses the JWT"), is_reported, "{command}: {output}");
+        }
+        server.must_run("intention create -replace blog orders");
+    }
+}
