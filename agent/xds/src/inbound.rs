@@ -72,8 +72,7 @@ pub(crate) fn translate(config: &ProxyConfig, settings: &Settings, group: &mut G
                 public_listener(inbound, &tls, vec![http_manager_filter(manager)])
             });
             resource.dependents = requests::dependents(&filters);
-            let callers =
-                Sources::admitted(&config.policy, |rule| rule.allow || rule.http.is_some());
+            let callers = Sources::with_open_streams(&config.policy);
             resource.renewal = Some(Arc::new(Renewal::LostCaller(callers)));
             resource
         }

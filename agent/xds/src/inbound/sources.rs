@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use lictor_api::{
+    contract::SIDECAR_PROXY_SUFFIX,
     names::ANY,
     namespace::{Pattern, namespace_of},
     spiffe::is_service_name,
@@ -20,9 +21,17 @@ pub(crate) struct Sources<T> {
 
 impl<T> Sources<T> {
     /// Omits each rule that a broader one precedes.
-    pub(super) fn of(policy: &Policy, mut translate: impl FnMut(&Rule) -> T) -> Self {
+    pub(super) fn of(policy: &Policy, translate: impl FnMut(&Rule) -> T) -> Self {
+        Self::of_rules(policy.rules.iter(), policy.default_allow, translate)
+    }
+
+    fn of_rules<'a>(
+        rules: impl Iterator<Item = &'a Rule>,
+        default_allow: bool,
+        mut translate: impl FnMut(&Rule) -> T,
+    ) -> Self {
         let (mut named, mut namespaces) = (BTreeMap::new(), BTreeMap::new());
-        for rule in &policy.rules {
+        for rule in rules {
             let source = rule.source.to_ascii_lowercase();
             let entry = match Pattern::parse(&source) {
                 Pattern::Any => return Self { named, namespaces, others: translate(rule) },
@@ -38,20 +47,37 @@ impl<T> Sources<T> {
             entry.or_insert_with(|| translate(rule));
         }
         let default =
-            Rule { source: ANY.to_owned(), allow: policy.default_allow, precedence: 0, http: None };
+            Rule { source: ANY.to_owned(), allow: default_allow, precedence: 0, http: None };
         Self { named, namespaces, others: translate(&default) }
     }
 }
 
 impl Sources<bool> {
+    pub(super) fn admitted(policy: &Policy, admits: impl FnMut(&Rule) -> bool) -> Self {
+        Self::of(policy, admits).without_repetitions()
+    }
+
+    /// Returns the callers that may keep their HTTP streams. Permissions for `NAME` also deny
+    /// `NAME-sidecar-proxy`, but new permissions must not end the streams of all callers.
+    pub(super) fn with_open_streams(policy: &Policy) -> Self {
+        let admits = |rule: &Rule| rule.allow || rule.http.is_some();
+        let mut restricted = None;
+        let rules = policy.rules.iter().filter(|&rule| {
+            let is_second_name = restricted.is_some()
+                && rule.source.strip_suffix(SIDECAR_PROXY_SUFFIX) == restricted;
+            restricted = rule.http.is_some().then_some(rule.source.as_str());
+            !is_second_name || admits(rule)
+        });
+        Self::of_rules(rules, policy.default_allow, admits).without_repetitions()
+    }
+
     /// Omits the entries that repeat a broader one. Only a change of the admitted callers then
     /// changes the listener, which drains its connections.
-    pub(super) fn admitted(policy: &Policy, admits: impl FnMut(&Rule) -> bool) -> Self {
-        let mut sources = Self::of(policy, admits);
-        sources.namespaces.retain(|_, it| *it != sources.others);
-        let mut named = std::mem::take(&mut sources.named);
-        named.retain(|name, it| *it != sources.admits(name));
-        Self { named, ..sources }
+    fn without_repetitions(mut self) -> Self {
+        self.namespaces.retain(|_, it| *it != self.others);
+        let mut named = std::mem::take(&mut self.named);
+        named.retain(|name, it| *it != self.admits(name));
+        Self { named, ..self }
     }
 
     pub(super) fn admits_namespace(&self, namespace: &str) -> bool {
