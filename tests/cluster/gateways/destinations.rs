@@ -126,5 +126,8 @@ pub(super) fn only_an_administrator_changes_a_linked_destination(egress: &Egress
 
     egress.link(&json!([{"Name": "*"}]));
     assert!(!is_accepted("films", "tcp", Some(3)));
-    assert!(is_accepted("books", "tcp", None), "the owner may remove the destination");
+    assert!(!is_accepted("books", "tcp", None), "denied callers would connect directly");
+
+    egress.link(&json!([]));
+    assert!(is_accepted("books", "tcp", None));
 }
