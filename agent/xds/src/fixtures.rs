@@ -39,8 +39,7 @@ pub(crate) fn policy(rules: &[(String, bool)], default_allow: bool) -> Policy {
     let rule = |(source, allow): &(String, bool)| Rule {
         source: source.clone(),
         allow: *allow,
-        precedence: 0,
-        http: None,
+        ..Rule::default()
     };
     let rules = rules.iter().map(rule).collect();
     Policy { rules, default_allow, jwt_providers: Vec::new(), revocations: Default::default() }

@@ -33,7 +33,7 @@ pub struct Policy {
 }
 
 /// One intention, as a proxy applies it.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Rule {
     /// A service name, `*.NAMESPACE` or `*`.
     pub source: String,
@@ -42,6 +42,8 @@ pub struct Rule {
     pub precedence: u32,
     /// If set, decides HTTP requests instead of `allow`.
     pub http: Option<v1::HttpIntention>,
+    /// Whether the rule denies `NAME-sidecar-proxy` only because `NAME` has rules for requests.
+    pub follows_permissions: bool,
 }
 
 impl Rule {
@@ -73,7 +75,7 @@ impl Policy {
             || intentions
                 .iter()
                 .any(|it| it.may_allow() && Pattern::parse(&it.source.name).is_wildcard());
-        let deny = |source, precedence| Rule { source, allow: false, precedence, http: None };
+        let deny = |source, precedence| Rule { source, precedence, ..Rule::default() };
         let (mut rules, mut has_unlisted) = (Vec::with_capacity(intentions.len()), false);
         for of_entry in intentions.chunk_by(|a, b| a.entry.name == b.entry.name) {
             let unlisted = intention::unlisted_names(state, topics, of_entry[0].entry);
@@ -81,18 +83,17 @@ impl Policy {
             rules.extend(unlisted.into_iter().map(|name| deny(name, 0)));
             for &intention in of_entry {
                 let precedence = intention.source.precedence;
-                rules.push(Rule {
-                    source: intention.source.name.clone(),
-                    allow: intention.allows(),
-                    precedence,
-                    // Invalid permissions deny the source entirely, because `allow` is false.
-                    http: intention::convert_request_rules(intention, default_allow)
-                        .and_then(Result::ok),
-                });
+                // Invalid permissions deny the source entirely, because `allow` is false.
+                let http =
+                    intention::convert_request_rules(intention, default_allow).and_then(Result::ok);
+                let (source, follows_permissions) = (intention.source.name.clone(), http.is_some());
+                rules.push(Rule { allow: intention.allows(), http, ..deny(source, precedence) });
                 if admits_unnamed {
                     let name =
                         intention::denied_proxy_name(&state.config_entries, service, intention);
-                    rules.extend(name.map(|name| deny(name, precedence)));
+                    rules.extend(
+                        name.map(|it| Rule { follows_permissions, ..deny(it, precedence) }),
+                    );
                 }
             }
         }
@@ -118,8 +119,7 @@ impl Policy {
         if of_namespaces.is_empty() {
             return;
         }
-        let default =
-            Rule { source: ANY.into(), allow: self.default_allow, precedence: 0, http: None };
+        let default = Rule { source: ANY.into(), allow: self.default_allow, ..Rule::default() };
         let fallback = self.rules.iter().find(|rule| rule.source == ANY).unwrap_or(&default);
         let lists_all = fallback.may_allow() && of_namespaces.iter().any(|rule| !rule.allow);
         if lists_all {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use lictor_api::{
-    contract::SIDECAR_PROXY_SUFFIX,
     names::ANY,
     namespace::{Pattern, namespace_of},
     spiffe::is_service_name,
@@ -46,8 +45,7 @@ impl<T> Sources<T> {
             };
             entry.or_insert_with(|| translate(rule));
         }
-        let default =
-            Rule { source: ANY.to_owned(), allow: default_allow, precedence: 0, http: None };
+        let default = Rule { source: ANY.to_owned(), allow: default_allow, ..Rule::default() };
         Self { named, namespaces, others: translate(&default) }
     }
 }
@@ -61,13 +59,7 @@ impl Sources<bool> {
     /// `NAME-sidecar-proxy`, but new permissions must not end the streams of all callers.
     pub(super) fn with_open_streams(policy: &Policy) -> Self {
         let admits = |rule: &Rule| rule.allow || rule.http.is_some();
-        let mut restricted = None;
-        let rules = policy.rules.iter().filter(|&rule| {
-            let is_second_name = restricted.is_some()
-                && rule.source.strip_suffix(SIDECAR_PROXY_SUFFIX) == restricted;
-            restricted = rule.http.is_some().then_some(rule.source.as_str());
-            !is_second_name || admits(rule)
-        });
+        let rules = policy.rules.iter().filter(|rule| !rule.follows_permissions);
         Self::of_rules(rules, policy.default_allow, admits).without_repetitions()
     }
 
@@ -112,6 +104,16 @@ impl Sources<bool> {
 mod tests {
     use super::*;
     use crate::fixtures::policy;
+
+    #[test]
+    fn only_an_explicit_deny_of_a_proxy_name_ends_its_streams() {
+        let mut policy =
+            policy(&["web", "web-sidecar-proxy"].map(|it| (it.to_owned(), false)), true);
+        policy.rules[0].http = Some(<_>::default());
+        assert!(!Sources::with_open_streams(&policy).admits("web-sidecar-proxy"));
+        policy.rules[1].follows_permissions = true;
+        assert!(Sources::with_open_streams(&policy).admits("web-sidecar-proxy"));
+    }
 
     #[test]
     fn only_a_lost_caller_ends_the_inclusion() {

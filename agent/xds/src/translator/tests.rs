@@ -31,7 +31,7 @@ fn denying(path: Comparison) -> Rule {
     let requests = Some(v1::HttpMatch { path, ..Default::default() });
     let permissions = vec![v1::Permission { r#match: requests, ..Default::default() }];
     let http = Some(v1::HttpIntention { permissions, otherwise_allow: true, jwt: None });
-    Rule { source: "shop".to_owned(), allow: false, precedence: 1, http }
+    Rule { source: "shop".to_owned(), precedence: 1, http, ..Rule::default() }
 }
 
 #[test]
