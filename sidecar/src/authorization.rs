@@ -29,7 +29,7 @@ use std::{
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request::Parts};
-use lictor_api::{SpiffeId, mesh::v1, pod::PodId};
+use lictor_api::{SpiffeId, holder::HolderId, mesh::v1};
 use lictor_rules::{NormalizationError, normalize_request};
 
 pub(crate) use self::{connector::Connector, jwt::JwtProviders};
@@ -48,7 +48,7 @@ const PREFETCH_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     pub(crate) id: SpiffeId,
-    pub(crate) pod: Option<PodId>,
+    pub(crate) holder: Option<HolderId>,
     pub(crate) address: SocketAddr,
     pub(crate) local_address: SocketAddr,
     pub(crate) local_id: SpiffeId,
@@ -124,7 +124,7 @@ impl Authorizer {
         let source = caller.id.service_name().unwrap_or_default();
         let Allowed { verdict, is_unmatched } = checks
             .policy
-            .decide_request(source, caller.pod, request, &checks.normalization)
+            .decide_request(source, caller.holder, request, &checks.normalization)
             .map_err(|denied| {
                 let is_ambiguous = matches!(denied, Denied::Ambiguous(_));
                 let class = if is_ambiguous { Class::BadRequest } else { Class::Denied };

@@ -10,4 +10,5 @@ pub(crate) mod saver;
 pub(crate) mod servers;
 pub(crate) mod snapshot;
 pub(crate) mod state;
+mod token;
 pub(crate) mod upstream;

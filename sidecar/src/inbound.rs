@@ -34,7 +34,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use lictor_api::{SpiffeId, mesh::v1, pod::PodId};
+use lictor_api::{SpiffeId, holder::HolderId, mesh::v1};
 use lictor_copy::{Group, TlsStream, Work};
 use lictor_l7::limits::RequestLimiter;
 use lictor_runtime::accept::{ConnectionLimiter, Slot, WhenFull};
@@ -125,7 +125,7 @@ impl AuthenticatedClient {
     fn describe(&self, record: &Record) -> Caller {
         Caller {
             id: self.id.clone(),
-            pod: self.peer.pod(),
+            holder: self.peer.holder(),
             address: record.src_addr,
             local_address: self.stream.tcp().local_addr().unwrap_or(record.src_addr),
             local_id: self.identity.leaf().spiffe_id.clone(),
@@ -305,9 +305,9 @@ impl Inbound {
         record: &mut Record,
         has_external_authorization: bool,
     ) -> Result<(), Outcome> {
-        let (source, pod) = (client.id.service_name().unwrap_or_default(), client.peer.pod());
+        let (source, holder) = (client.id.service_name().unwrap_or_default(), client.peer.holder());
         let mut policy = self.state.policy.subscribe();
-        let admitted = authorize_client(policy.borrow().as_deref(), source, pod);
+        let admitted = authorize_client(policy.borrow().as_deref(), source, holder);
         admitted.map_err(|denied| Outcome::because(Class::Denied, denied))?;
         let _counted = self.admit_connection(Work::Transfer)?;
         if has_external_authorization {
@@ -326,11 +326,11 @@ impl Inbound {
             // Poll the authorization branches first, so that a client that was denied while the
             // application was being dialed cannot send any data.
             biased;
-            reason = wait_until_denied(source, pod, &mut policy, backend.is_some()) => {
+            reason = wait_until_denied(source, holder, &mut policy, backend.is_some()) => {
                 Err(Outcome::because(Class::Revoked, reason))
             }
             () = peer.wait_until_distrusted(self.state.certs.current().subscribe()) => {
-                Err(Outcome::because(Class::Revoked, "the peer's root CA was removed"))
+                Err(Outcome::because(Class::Revoked, "the peer's certificate or root CA was revoked"))
             }
             copied = application.copy(&mut *stream, &record.bytes, self.group) => {
                 copied.map_err(Outcome::copy_failed)
@@ -393,26 +393,27 @@ fn record_client(record: &mut Record, client: &SpiffeId, own: &Identity) {
 fn authorize_client(
     policy: Option<&Policy>,
     source: &str,
-    pod: Option<PodId>,
+    holder: Option<HolderId>,
 ) -> Result<(), Denied> {
-    policy.map_or(Err(Denied::Intention), |policy| policy.admit(source, pod))
+    policy.map_or(Err(Denied::Intention), |policy| policy.admit(source, holder))
 }
 
 /// Waits until the policy denies the client, and returns the reason.
 async fn wait_until_denied(
     source: &str,
-    pod: Option<PodId>,
+    holder: Option<HolderId>,
     policy: &mut watch::Receiver<Option<Arc<Policy>>>,
     is_linked: bool,
 ) -> &'static str {
     let is_denied =
-        |policy: &Option<Arc<Policy>>| authorize_client(policy.as_deref(), source, pod).is_err();
+        |policy: &Option<Arc<Policy>>| authorize_client(policy.as_deref(), source, holder).is_err();
     let Ok(policy) = policy.wait_for(is_denied).await else {
         // The sender was dropped, so the policy can no longer change.
         return std::future::pending().await;
     };
-    match authorize_client(policy.as_deref(), source, pod) {
+    match authorize_client(policy.as_deref(), source, holder) {
         Err(Denied::PodGone) => "the client's pod is gone",
+        Err(Denied::TokenRevoked) => "the client's token is revoked",
         // A gateway also ends the connections of an unlinked service by denying them.
         _ if is_linked => "the link was removed, or an intention now denies the connection",
         _ => "an intention now denies the connection",

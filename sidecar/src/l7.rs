@@ -95,7 +95,7 @@ impl BodySource for ClientBody {
     }
 }
 
-/// Trusts an instance until its root CA is removed.
+/// Trusts an instance until its certificate is revoked or its root CA is removed.
 pub(crate) struct InstanceTrust {
     peer: Peer,
     /// This sidecar's certificate and roots.

@@ -293,7 +293,7 @@ impl Outbound {
             // is removed.
             biased;
             () = upstream.peer.wait_until_distrusted(self.cluster.state.certs.current().subscribe()) => {
-                Err(Outcome::because(Class::Revoked, "the peer's root CA was removed"))
+                Err(Outcome::because(Class::Revoked, "the peer's certificate or root CA was revoked"))
             }
             copied = client.copy_to_instance(&mut upstream.stream, &record.bytes, self.group) => {
                 copied.map_err(Outcome::copy_failed)

@@ -9,21 +9,18 @@
 //!
 //! This module is pure. It reports which JWTs a request needs, but does not verify them.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::Arc,
-};
+use std::{cmp::Reverse, collections::BTreeMap, fmt, sync::Arc};
 
 use http::request::Parts;
 use lictor_api::{
+    holder::HolderId,
     mesh::v1,
     names::fold,
     namespace::{Pattern, namespace_of},
-    pod::PodId,
 };
 use lictor_rules::{AmbiguousRequest, Permissions, Verdict};
+
+use crate::tls::revocations::Revocations;
 
 /// The intentions that decide which client services may connect to this service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,11 +29,6 @@ pub struct Policy {
     revoked: Arc<Revocations>,
 }
 
-/// The deleted pods whose certificates must be rejected, keyed by their service name in normalized
-/// case.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Revocations(BTreeMap<String, BTreeSet<PodId>>);
-
 /// The reason why a client is denied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Denied {
@@ -44,6 +36,8 @@ pub(crate) enum Denied {
     Intention,
     #[error("the client's pod is gone")]
     PodGone,
+    #[error("the client's token is revoked")]
+    TokenRevoked,
     #[error("the intention has L7 permissions or requires a JWT, so it allows only HTTP requests")]
     HttpOnly,
     /// The position of the permission, counted from 1.
@@ -90,27 +84,30 @@ impl Policy {
         v1::Intentions { default_allow, ..<_>::default() }.into()
     }
 
-    /// Replaces the set of revoked pods.
     pub(crate) fn with_revoked(self, revoked: Arc<Revocations>) -> Self {
         Self { revoked, ..self }
     }
 
-    /// Checks that the client service `source` may open a TCP connection. `pod` is the pod named in
-    /// the client's certificate, if any. A deleted pod is denied.
-    pub(crate) fn admit(&self, source: &str, pod: Option<PodId>) -> Result<(), Denied> {
+    /// Checks that the client service `source` may open a TCP connection. `holder` comes from
+    /// the client's certificate.
+    pub(crate) fn admit(&self, source: &str, holder: Option<HolderId>) -> Result<(), Denied> {
         match self.intentions.rule_for(source) {
-            Rule::Allow => self.check_pod(source, pod),
+            Rule::Allow => self.check_holder(source, holder),
             Rule::Deny(reason) => Err(*reason),
             Rule::Http { .. } => Err(Denied::HttpOnly),
         }
     }
 
     /// Checks that at least some HTTP requests of the client may be allowed.
-    pub(crate) fn admit_requests(&self, source: &str, pod: Option<PodId>) -> Result<(), Denied> {
+    pub(crate) fn admit_requests(
+        &self,
+        source: &str,
+        holder: Option<HolderId>,
+    ) -> Result<(), Denied> {
         match self.intentions.rule_for(source) {
             Rule::Deny(reason) => Err(*reason),
             Rule::Http { allows_some_requests: false, .. } => Err(Denied::NoPermission),
-            Rule::Allow | Rule::Http { .. } => self.check_pod(source, pod),
+            Rule::Allow | Rule::Http { .. } => self.check_holder(source, holder),
         }
     }
 
@@ -119,7 +116,7 @@ impl Policy {
     pub(crate) fn decide_request(
         &self,
         source: &str,
-        pod: Option<PodId>,
+        holder: Option<HolderId>,
         request: &Parts,
         settings: &v1::RequestNormalization,
     ) -> Result<Allowed<'_>, Denied> {
@@ -134,7 +131,9 @@ impl Policy {
         let is_unmatched = verdict.permission.is_none()
             && matches!(rule, Rule::Http { has_permissions: true, .. });
         match (verdict.allow, verdict.permission) {
-            (true, _) => self.check_pod(source, pod).map(|()| Allowed { verdict, is_unmatched }),
+            (true, _) => {
+                self.check_holder(source, holder).map(|()| Allowed { verdict, is_unmatched })
+            }
             (false, Some(index)) => Err(Denied::Permission(index + 1)),
             (false, None) => Err(Denied::NoPermission),
         }
@@ -156,11 +155,11 @@ impl Policy {
         &self.intentions.received.jwt_providers
     }
 
-    fn check_pod(&self, source: &str, pod: Option<PodId>) -> Result<(), Denied> {
-        let Some(pod) = pod else { return Ok(()) };
-        match self.revoked.0.get(&*fold(source)) {
-            Some(gone) if gone.contains(&pod) => Err(Denied::PodGone),
-            _ => Ok(()),
+    fn check_holder(&self, source: &str, holder: Option<HolderId>) -> Result<(), Denied> {
+        match holder.filter(|it| self.revoked.contains(source, *it)) {
+            Some(id) if id.is_token() => Err(Denied::TokenRevoked),
+            Some(_) => Err(Denied::PodGone),
+            None => Ok(()),
         }
     }
 }
@@ -256,19 +255,6 @@ impl Rule {
                 );
                 Self::Deny(Denied::InvalidPermission)
             }
-        }
-    }
-}
-
-impl Revocations {
-    pub(crate) fn apply(&mut self, change: v1::Revocation) {
-        let pods = self.0.entry(fold(&change.service).into_owned()).or_default();
-        pods.extend(change.revoked.into_iter().map(PodId));
-        for pod in change.reinstated {
-            pods.remove(&PodId(pod));
-        }
-        if pods.is_empty() {
-            self.0.remove(&*fold(&change.service));
         }
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod handshake;
 pub(crate) mod hello;
 pub(crate) mod material;
 pub(crate) mod peer;
+pub(crate) mod revocations;
 pub(crate) mod spiffe;
 pub(crate) mod unnamed;
 pub(crate) mod verify;

@@ -187,3 +187,13 @@ pub(crate) fn check_text_file_decoding(input: &[u8]) {
         assert_eq!(text_file::decode(saved).expect("the encoding is valid"), text);
     }
 }
+
+/// Checks that a parsed serial number has the digits of the input.
+pub(crate) fn check_serial_round_trip(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    if let Some(serial) = lictor_api::holder::parse_serial(&text) {
+        let printed = String::from_iter(serial.iter().map(|it| format!("{it:02x}")));
+        let digits = text.trim().replace(':', "").to_ascii_lowercase();
+        assert_eq!(printed.trim_start_matches('0'), digits.trim_start_matches('0'));
+    }
+}

@@ -59,6 +59,7 @@ targets! {
     limits: api::check_name_length_limit, ["\"Name\":", "\"checks\":", "{},", "[", "]", "{", "}", "\\u00e9", "1e9"];
     same_key: api::check_json_key_matching, ["_", "\n", "Name", "nAME", "é"];
     duration: api::check_duration_round_trip, ["h", "m", "s", "ms", "us", "µs", "ns", ".", "9223372036854775807", "0", "1"];
+    serial: api::check_serial_round_trip, [":", "00", "fF", " ", "é"];
     spiffe: api::check_spiffe_id_round_trip, ["spiffe://", "/ns/default/dc/", "/svc/", "/agent/client/dc/", "/id/", "..", "%2f"];
     upstream: api::check_upstream_list_round_trip, [":", "?", "&", "=", ",", ".svc", ".dc", "local_bind_address=", "::1", "dc="];
     auto_join: auto_join::check_auto_join_arguments, ["provider=", " ", "=", "\"", "\\", "\\x", "\\u00e9", "\\377", " secret_access_key=", "\u{a0}"];

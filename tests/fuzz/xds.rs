@@ -21,6 +21,7 @@ pub(crate) fn check_tracing_and_requests(input: &[u8]) {
         },
         request_handling: RequestHandling { envoy_tracing_json, ..Default::default() },
         redirection: None,
+        revoked: Default::default(),
         gateway: None,
         omits_http_rules: false,
         accepts_traffic_reports: false,

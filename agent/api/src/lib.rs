@@ -14,6 +14,7 @@ pub mod envoy_settings;
 pub mod error;
 pub mod failure;
 pub mod go;
+pub mod holder;
 pub mod limits;
 pub mod local_address;
 pub mod mesh;

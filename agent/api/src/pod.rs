@@ -4,8 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Length of a pod certificate's serial number, the maximum that RFC 5280 §4.1.2.2 allows. All
-/// other mesh certificates have shorter serial numbers.
+/// Length of a serial number with a [holder](crate::holder), the maximum that RFC 5280 §4.1.2.2
+/// allows. All other leaf certificates have shorter serial numbers.
 const SERIAL_BYTES: usize = 20;
 /// The random part of a serial number.
 pub type Random = [u8; 11];

@@ -30,6 +30,7 @@ pub mod prepared_query;
 pub mod proxy_problem;
 pub mod rebuild;
 pub mod replication;
+pub mod revocation;
 pub mod security;
 pub mod security_records;
 pub mod session;

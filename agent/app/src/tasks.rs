@@ -500,6 +500,11 @@ impl LeaderTasks {
                 let config = config.clone();
                 async move { following.replicate_ca(&authority, &config.connect.ca).await }
             });
+            let following = secondary.clone();
+            term.restart_until_shutdown("leader.holder_replication", move || {
+                let following = following.clone();
+                async move { following.exchange_holders().await }
+            });
         }
         if agent.acl.is_enabled() {
             term.restart_until_shutdown("leader.replication", move || {

@@ -11,6 +11,7 @@ mod kind;
 pub mod login;
 mod print;
 pub mod template;
+mod token_deletion;
 pub mod tokens;
 
 use std::process::ExitCode;
@@ -18,7 +19,7 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use lictor_api::{
-    client::{Client, escape},
+    client::{Client, Config, escape},
     types::acl::ANONYMOUS_ACCESSOR,
 };
 use serde_json::{Map, Value, json};
@@ -67,6 +68,9 @@ fn command(entry: &CommandEntry) -> Command {
     match (kind.word, action) {
         ("token", "clone") => {
             args.push(text("description", "Description; defaults to the original's"))
+        }
+        ("token", "delete") => {
+            args.push(switch("dry-run", "Only list the proxies that use the token"))
         }
         ("token", "read") => {
             args.push(switch("self", "Read the token used for this request"));
@@ -119,7 +123,8 @@ fn run(entry: &'static CommandEntry, matches: &ArgMatches) -> Result<CommandFutu
     let matches = matches.clone();
     Ok(Box::pin(async move {
         let (kind, action) = kind_and_action(entry.path);
-        execute_action(&api.client()?, kind, action, &matches)
+        let config = api.config()?;
+        execute_action(&Client::new(config.clone())?, config, kind, action, &matches)
             .await
             .with_context(|| format!("Failed to {action} the {}", kind.word.replace('-', " ")))
     }))
@@ -127,6 +132,7 @@ fn run(entry: &'static CommandEntry, matches: &ArgMatches) -> Result<CommandFutu
 
 async fn execute_action(
     client: &Client,
+    config: Config,
     kind: &AclObjectKind,
     action: &str,
     matches: &ArgMatches,
@@ -162,6 +168,10 @@ async fn execute_action(
             };
             let one = format!("{one}/{}", escape(&id));
             match action {
+                "delete" if kind.word == "token" => {
+                    Box::pin(token_deletion::run(config, &id, is_set(matches, "dry-run"))).await?;
+                    return Ok(ExitCode::SUCCESS);
+                }
                 "delete" => {
                     client.delete(&one, &[]).await?;
                     output::print_line(format!("{} {id:?} deleted successfully", kind.title));

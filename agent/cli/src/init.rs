@@ -201,7 +201,8 @@ impl InitCommand {
     fn add_profile(&self, server: &mut serde_json::Value) {
         if self.profile == "strict" {
             server["security"] = json!({ "profile": self.profile });
-            // The chart sets the same quotas.
+            // The chart sets the same lifetime and quotas.
+            server["connect"]["ca_config"] = json!({ "leaf_cert_ttl": "24h" });
             server["limits"]["quotas"] = json!({
                 "kv_bytes": 64 << 20, "nodes": 10_000, "services": 100_000, "checks": 100_000,
                 "sessions": 10_000,

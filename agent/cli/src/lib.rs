@@ -169,6 +169,8 @@ pub static COMMANDS: &[CommandEntry] = &[
     command_entry::<config::WriteCommand>(),
     command_entry::<connect::ca::GetConfigCommand>(),
     command_entry::<connect::ca::RemoveRootCommand>(),
+    command_entry::<connect::revoke::RevocationsCommand>(),
+    command_entry::<connect::revoke::RevokeCommand>(),
     command_entry::<connect::ca::SetConfigCommand>(),
     command_entry::<connect::expose::ExposeCommand>(),
     command_entry::<debug::DebugCommand>(),

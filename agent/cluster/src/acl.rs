@@ -405,6 +405,24 @@ impl Acl {
         }
     }
 
+    /// Returns the token of `credential` on a server. The anonymous token does not count.
+    pub fn token(&self, state: &State, credential: &Credential) -> Option<Arc<StoredToken>> {
+        let Credential::Token(hash) = credential else { return None };
+        stored(state, hash).or_else(|| self.global_tokens.as_ref()?.cached_token(hash))
+    }
+
+    /// Like [`Self::token`]. A deleted token is an error, so that it gets no certificate without a holder.
+    pub fn require_token(
+        &self,
+        state: &State,
+        credential: &Credential,
+    ) -> Result<Option<Arc<StoredToken>>, AclError> {
+        match (self.token(state, credential), credential) {
+            (None, Credential::Token(_)) => Err(AclError::NotFound),
+            (token, _) => Ok(token),
+        }
+    }
+
     /// Adds the token `hash`, its roles and its policies to the watch set `topics`, so that a
     /// change to any of them wakes the watcher.
     pub fn watch(&self, state: &State, hash: &SecretHash, topics: &mut WatchSet) {

@@ -336,6 +336,17 @@ impl ProbedServer {
         Ok(self.client().follow_acls(request).await?.into_inner())
     }
 
+    pub async fn follow_holders(
+        &self,
+        request: v1::HoldersRequest,
+    ) -> Result<Streaming<v1::HoldersResponse>, Status> {
+        Ok(self.client().follow_holders(request).await?.into_inner())
+    }
+
+    pub async fn share_holders(&self, request: v1::HoldersRequest) -> Result<(), Status> {
+        self.client().share_holders(request).await.map(drop)
+    }
+
     pub async fn get_roots(&self, request: v1::RootsRequest) -> Result<v1::RootsResponse, Status> {
         Ok(self.client().get_roots(request).await?.into_inner())
     }

@@ -17,6 +17,7 @@ pub mod config_entry;
 pub mod coordinate;
 mod disk_usage;
 pub mod gateway_record;
+pub mod holder;
 pub mod kv;
 pub mod observed_calls;
 pub mod prepared_query;
@@ -42,7 +43,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
     feature_level::{
-        ACL_AND_CLUSTER_ID_LEVEL, CONSUL_ORIGIN_LEVEL, PREPARED_QUERY_LEVEL,
+        ACL_AND_CLUSTER_ID_LEVEL, CONSUL_ORIGIN_LEVEL, HOLDERS_LEVEL, PREPARED_QUERY_LEVEL,
         SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL,
     },
     msgpack::{self, DecodeError},
@@ -60,6 +61,7 @@ pub use cluster::ClusterCommand;
 pub use config_entry::{ConfigEntryCommand, IntentionCommand};
 pub use coordinate::CoordinateCommand;
 pub use disk_usage::DiskUsageClass;
+pub use holder::HolderCommand;
 pub use kv::KvCommand;
 pub use observed_calls::ObservedCallsCommand;
 pub use prepared_query::PreparedQueryCommand;
@@ -111,6 +113,8 @@ pub enum Command {
     /// Update and remove the records of the Kubernetes Gateway API.
     GatewayRecords(Box<RecordChanges>),
     SetSecurityProfile(SecuritySettings),
+    /// Record or revoke the holders of mesh certificates.
+    Holder(Box<HolderCommand>),
 }
 
 /// Result of a command.
@@ -251,6 +255,7 @@ impl Command {
             Self::Claim(command) => command.feature_level(),
             Self::PreparedQuery(_) => PREPARED_QUERY_LEVEL,
             Self::SetSecurityProfile(_) => SECURITY_PROFILE_LEVEL,
+            Self::Holder(_) => HOLDERS_LEVEL,
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
             Self::ObservedCalls(command) => command.feature_level(),
             Self::Restore(RestoreCommand::RecordConsulOrigin) => CONSUL_ORIGIN_LEVEL,
@@ -310,6 +315,9 @@ pub fn apply(
     touched: &mut ChangedTopics,
 ) -> Response {
     let change = &mut Change::new(state.advance(index), touched);
+    // These commands update both the catalog's revoked pods and the holders.
+    let updates_both = matches!(command, Command::Ca(_) | Command::Holder(_) | Command::Restore(_));
+    let revoked_pods = (!updates_both).then(|| state.catalog.revoked().clone());
     let response = match command {
         Command::Register(request) => catalog::register(state, change, *request),
         Command::Deregister(request) => catalog::deregister(state, change, &request),
@@ -338,7 +346,11 @@ pub fn apply(
         Command::ServiceRoutes(changes) => service_route::apply(state, change, *changes),
         Command::GatewayRecords(changes) => gateway_record::apply(state, change, *changes),
         Command::ObservedCalls(command) => observed_calls::apply(state, &command),
+        Command::Holder(command) => holder::apply(state, change, *command),
     };
+    if let Some(before) = revoked_pods {
+        holder::copy_from_catalog(state, change, &before);
+    }
     state.catalog.propagate_node_changes(change);
     state.update_links(change);
     response

@@ -19,6 +19,8 @@ pub mod coordinate;
 mod folded;
 pub mod gateway_record;
 pub mod heartbeat;
+pub mod holder;
+pub mod holders;
 pub mod kv;
 pub mod observed_calls;
 pub mod prepared_query;
@@ -79,6 +81,7 @@ pub struct State {
     /// Nodes, service instances and checks.
     pub catalog: Catalog,
     pub kv: Kv,
+    pub holders: holders::Holders,
     /// Config entries, including intentions.
     pub config_entries: ConfigEntries,
     /// The mesh CA. `None` until the first leader initializes it.
@@ -118,6 +121,11 @@ impl State {
     /// Returns the index at which a snapshot was last restored, or 0 if none was restored.
     pub fn restored_at(&self) -> u64 {
         self.index_floor
+    }
+
+    /// Like [`Self::restored_at`], but a restore or loss of the primary datacenter counts too.
+    pub fn reset_at(&self) -> u64 {
+        self.index_floor.max(self.replication.reset_at.unwrap_or(0))
     }
 
     /// Returns the index of the last change to any config entry. It never decreases.
@@ -233,7 +241,10 @@ impl State {
             Topic::Claims | Topic::Claim(_) => self.claims.index,
             Topic::Replication => self.replication.modify_index,
             // No blocking query returns these objects, so they have no modification index.
-            Topic::KubernetesObject(_) | Topic::LinkedServices => 0,
+            Topic::KubernetesObject(_)
+            | Topic::LinkedServices
+            | Topic::Holders
+            | Topic::RevokedHolders => 0,
             Topic::Roots => self.ca.as_ref().map_or(0, |ca| ca.roots_index),
         };
         index.max(self.index_floor).max(1)

@@ -6,7 +6,8 @@
 //! Kubernetes tokens here, not ACL tokens.
 
 use std::{
-    sync::LazyLock,
+    borrow::Cow,
+    sync::{Arc, LazyLock},
     time::{Duration, Instant},
 };
 
@@ -18,14 +19,17 @@ use lictor_auth::kubernetes::{Identity, KubernetesError, Pod};
 use lictor_cluster::acl::{self, Credential};
 use lictor_core::{
     acl::{Access, Caller},
-    state::{State, Topic, WatchSet},
+    state::{
+        State, Topic, WatchSet,
+        acl::{SecretHash, StoredToken},
+    },
 };
 use lictor_http::Peer;
 use lictor_mesh::security::{check_certificate, links::grants_server_certificate};
 use lictor_node::Agent;
 use lictor_runtime::log_throttle::LogThrottle;
-use lictor_server::rebuild::StartupCheck;
-use tonic::{Status, metadata::MetadataMap};
+use lictor_server::{ca::CaError, rebuild::StartupCheck};
+use tonic::{Request, Status, metadata::MetadataMap};
 
 use super::registration::PodRegistrations;
 
@@ -42,6 +46,15 @@ pub(super) enum Requester {
 }
 
 impl Requester {
+    /// Returns the ACL token, if the caller has one. Fails if it has just been deleted.
+    pub(super) fn token(&self, agent: &Agent) -> Result<Option<Arc<StoredToken>>, Status> {
+        let Self::Other(credential, _) = self else { return Ok(None) };
+        agent
+            .acl
+            .require_token(&agent.store.snapshot(), credential)
+            .map_err(|it| Status::permission_denied(it.to_string()))
+    }
+
     pub(super) fn pod(&self) -> Option<&Pod> {
         match self {
             Self::Pod { pod, .. } => Some(pod),
@@ -196,6 +209,7 @@ pub(super) fn authorize(
     let denied = |error: &dyn std::error::Error| Status::permission_denied(error.to_string());
     let caller = agent.acl.revalidate(credential, caller).map_err(|error| denied(&error))?;
     caller.authorize(&Access::Leaf { service }).map_err(|error| denied(&error))?;
+    refuse_revoked(agent, credential)?;
     Ok(Some(caller))
 }
 
@@ -220,18 +234,40 @@ async fn identify_by_acl_token(
     metadata: &MetadataMap,
     peer: Option<Peer>,
 ) -> Result<Requester, Status> {
+    let caller = agent.acl.caller(presented_secret(metadata, peer).as_deref()).await;
+    let (credential, caller) = caller.map_err(|error| match error {
+        // A rejection would delete the proxy's saved state.
+        acl::AclError::NoPrimary { .. } => Status::unavailable(error.to_string()),
+        _ => Status::unauthenticated(error.to_string()),
+    })?;
+    refuse_revoked(agent, &credential)?;
+    Ok(Requester::Other(credential, caller))
+}
+
+fn refuse_revoked(agent: &Agent, credential: &Credential) -> Result<(), Status> {
+    let state = agent.store.snapshot();
+    match agent
+        .acl
+        .token(&state, credential)
+        .is_some_and(|it| state.holders.is_revoked(it.holder_id()))
+    {
+        true => Err(Status::permission_denied(CaError::Revoked.to_string())),
+        false => Ok(()),
+    }
+}
+
+pub(super) fn token_hash<T>(agent: &Agent, request: &Request<T>) -> SecretHash {
+    agent.acl.token_hash(
+        presented_secret(request.metadata(), request.extensions().get().copied()).as_deref(),
+    )
+}
+
+fn presented_secret(metadata: &MetadataMap, peer: Option<Peer>) -> Option<Cow<'_, str>> {
     let presented = metadata.get(ACL_TOKEN).filter(|token| !token.is_empty());
     // Decode lossily, so that a malformed token is rejected instead of treated as missing.
     let presented = presented.map(|token| String::from_utf8_lossy(token.as_encoded_bytes()));
     // Treat a forwarded call without a token as anonymous. This agent's default token applies only
     // to its local clients, and the forwarding agent has already added its own default token if it
     // has one.
-    let presented = presented.as_deref().or(peer.is_none().then_some(ANONYMOUS_SECRET));
-    let caller = agent.acl.caller(presented).await;
-    let (credential, caller) = caller.map_err(|error| match error {
-        // A rejection would delete the proxy's saved state.
-        acl::AclError::NoPrimary { .. } => Status::unavailable(error.to_string()),
-        _ => Status::unauthenticated(error.to_string()),
-    })?;
-    Ok(Requester::Other(credential, caller))
+    presented.or(peer.is_none().then_some(ANONYMOUS_SECRET.into()))
 }

@@ -25,6 +25,7 @@ mod traffic;
 mod unnamed_pod;
 mod view_stream;
 mod watch;
+mod withdrawal;
 mod xds;
 
 use std::sync::Arc;

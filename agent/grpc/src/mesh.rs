@@ -34,6 +34,7 @@ use super::{
     report::authorize_report,
     subject, unnamed_pod,
     watch::Watch,
+    withdrawal,
 };
 
 /// Maximum number of upstreams in one request.
@@ -73,8 +74,14 @@ impl Mesh {
                 false => Vec::new(),
             };
             let priority = if request.is_renewal { Priority::Renewal } else { Priority::Urgent };
-            let grant =
-                ServiceGrant { service: &service, pod, names: &names, is_server_only: is_linked };
+            let token = requester.token(&self.agent)?;
+            let grant = ServiceGrant {
+                service: &service,
+                pod,
+                token: token.as_deref(),
+                names: &names,
+                is_server_only: is_linked,
+            };
             let signed = authority.sign_grant(&request.csr_der, grant, priority);
             let signed = signed.await.map_err(status)?;
             tracing::debug!(service, spiffe_id = %signed.spiffe_id, "certificate signed");
@@ -103,30 +110,46 @@ impl Mesh {
         request: Request<WatchRequest>,
     ) -> ResponseFuture<'_, ResponseStream<EncodedWatchResponse>> {
         Box::pin(async move {
-            let slot = self.admission.admit_stream(&request)?;
-            let requester = self.admission.identify(&request).await?;
-            let policy = crate::relay::client_policy(request.metadata());
-            let mut request = request.into_inner();
-            check_upstreams(&request.upstreams)?;
-            let found =
-                subject::find(&self.agent, &requester, request.subject.take(), &request.node).await;
-            let (target, requester) = match (found, requester) {
-                (Ok(target), requester) => (target, requester),
-                (Err(status), Requester::Pod { identity, pod })
-                    if request.allows_no_identity
-                        && status.code() == Code::Unavailable
-                        && unnamed_pod::is_state_complete(&self.agent.store.snapshot()) =>
-                {
-                    let (agent, shutdown) = (self.agent.clone(), self.shutdown.clone());
-                    let stream = unnamed_pod::config_stream(agent, (identity, pod), shutdown, slot);
-                    return Ok(Response::new(stream));
-                }
-                (Err(status), _) => return Err(status),
+            let token = identity::token_hash(&self.agent, &request);
+            let (node, subject) =
+                (request.get_ref().node.clone(), request.get_ref().subject.clone());
+            let refusal = match self.open_watch(request).await {
+                Ok(opened) => return Ok(opened),
+                Err(refusal) => refusal,
             };
-            gateway::check_support(&self.agent.store.snapshot(), &target, &request)?;
-            let watch = Watch::new(&self.agent, requester, target, request, policy, slot)?;
-            Ok(Response::new(watch.into_stream(self.shutdown.clone())))
+            let refusal = withdrawal::classify(&self.agent, token, refusal).await;
+            withdrawal::report(&self.agent, token, &node, subject.as_ref(), &refusal).await;
+            Err(refusal)
         })
+    }
+
+    async fn open_watch(
+        &self,
+        request: Request<WatchRequest>,
+    ) -> Result<Response<ResponseStream<EncodedWatchResponse>>, Status> {
+        let slot = self.admission.admit_stream(&request)?;
+        let requester = self.admission.identify(&request).await?;
+        let policy = crate::relay::client_policy(request.metadata());
+        let mut request = request.into_inner();
+        check_upstreams(&request.upstreams)?;
+        let found =
+            subject::find(&self.agent, &requester, request.subject.take(), &request.node).await;
+        let (target, requester) = match (found, requester) {
+            (Ok(target), requester) => (target, requester),
+            (Err(status), Requester::Pod { identity, pod })
+                if request.allows_no_identity
+                    && status.code() == Code::Unavailable
+                    && unnamed_pod::is_state_complete(&self.agent.store.snapshot()) =>
+            {
+                let (agent, shutdown) = (self.agent.clone(), self.shutdown.clone());
+                let stream = unnamed_pod::config_stream(agent, (identity, pod), shutdown, slot);
+                return Ok(Response::new(stream));
+            }
+            (Err(status), _) => return Err(status),
+        };
+        gateway::check_support(&self.agent.store.snapshot(), &target, &request)?;
+        let watch = Watch::new(&self.agent, requester, target, request, policy, slot)?;
+        Ok(Response::new(watch.into_stream(self.shutdown.clone())))
     }
 
     pub(super) fn handle_report(
@@ -178,8 +201,10 @@ pub(super) fn status(error: CaError) -> Status {
         | CaError::AwaitingPrimary(_)
         | CaError::NoIntermediate
         | CaError::Server(_) => Status::unavailable(error.to_string()),
-        CaError::RateLimited => Status::resource_exhausted(error.to_string()),
-        CaError::Request(CertificateRequestError::OtherIdentity(..)) => {
+        CaError::RateLimited | CaError::TableFull(_) => {
+            Status::resource_exhausted(error.to_string())
+        }
+        CaError::Request(CertificateRequestError::OtherIdentity(..)) | CaError::Revoked => {
             Status::permission_denied(error.to_string())
         }
         CaError::Request(_) | CaError::ServiceName(_) => {

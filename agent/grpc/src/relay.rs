@@ -86,12 +86,20 @@ impl Relay {
     }
 
     /// Adds this agent's default intention policy to a stream's request. Returns the stream's end:
-    /// a change of the policy, or the shutdown, which an open stream would delay.
+    /// a change of the policy or of the default token in use, or the shutdown, which an open stream
+    /// would delay.
     pub(super) fn add_policy(&self, metadata: &mut MetadataMap) -> BoxFuture<'static, ()> {
         let (agent, policy) = (self.agent.clone(), self.agent.default_policy());
         metadata.insert(DEFAULT_POLICY_KEY, MetadataValue::from_static(policy.as_str()));
+        let default_token = agent.acl.token_hash(None);
+        let token = metadata.get(ACL_TOKEN).map(|it| agent.acl.token_hash(it.to_str().ok()));
         let changed = async move {
-            drop(agent.reloaded.subscribe().wait_for(|()| agent.default_policy() != policy).await);
+            let (mut reloads, mut tokens) =
+                (agent.reloaded.subscribe(), agent.acl.tokens().changes());
+            tokio::select! {
+                _ = reloads.wait_for(|()| agent.default_policy() != policy) => {}
+                _ = tokens.wait_for(|()| agent.acl.token_hash(None) != default_token), if token == Some(default_token) => {}
+            }
         };
         self.shutdown.clone().run_until_cancelled_owned(changed).map(drop).boxed()
     }

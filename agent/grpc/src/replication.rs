@@ -4,6 +4,7 @@
 //! every entry that is missing. A token either gets all entries or an error.
 
 mod acl_stream;
+mod holders;
 mod shared_ca;
 
 use std::{sync::Arc, time::Duration};
@@ -39,9 +40,10 @@ use super::{
 /// Maximum wait for a leader. It is below the caller's timeout, so that the caller keeps the
 /// connection.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of concurrent streams. A secondary needs two, and another during a review.
-const MAX_STREAMS: usize = 1024;
+/// Maximum number of concurrent streams. A secondary needs three, and another during a review.
+const MAX_STREAMS: usize = 1536;
 
+#[derive(Clone)]
 pub(super) struct Replication {
     agent: Arc<Agent>,
     server: Arc<Server>,
@@ -150,6 +152,7 @@ impl Replication {
 impl replication_server::Replication for Replication {
     type FollowStream = ResponseStream<v1::FollowResponse>;
     type FollowAclsStream = ResponseStream<v1::FollowAclsResponse>;
+    type FollowHoldersStream = ResponseStream<v1::HoldersResponse>;
     type WatchEndpointsStream = ResponseStream<v1::WatchResponse>;
 
     fn describe<'a: 'b, 'b>(
@@ -192,6 +195,20 @@ impl replication_server::Replication for Replication {
         request: Request<v1::IntermediateRequest>,
     ) -> ResponseFuture<'b, v1::IntermediateResponse> {
         self.handle_sign_intermediate(request)
+    }
+
+    fn follow_holders<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::HoldersRequest>,
+    ) -> ResponseFuture<'b, Self::FollowHoldersStream> {
+        self.handle_follow_holders(request)
+    }
+
+    fn share_holders<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::HoldersRequest>,
+    ) -> ResponseFuture<'b, v1::HoldersResponse> {
+        self.handle_share_holders(request)
     }
 
     fn watch_endpoints<'a: 'b, 'b>(

@@ -13,13 +13,15 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
-    default_policy::DefaultPolicy, mesh::v1::WatchRequest, types::catalog::ServiceKind,
+    default_policy::DefaultPolicy,
+    mesh::v1::WatchRequest,
+    types::{catalog::ServiceKind, revocation::TokenProxy},
 };
 use lictor_cluster::{
     acl::{self, Acl},
     prepared_query,
 };
-use lictor_core::state::{State, WatchSet};
+use lictor_core::state::{State, WatchSet, acl::StoredToken};
 use lictor_mesh::{
     proxy::{
         self, CompileCache, CompileOptions, FoundQuery, ProxyConfig, ProxyUpstreams, UpstreamPlan,
@@ -30,6 +32,7 @@ use lictor_node::{Agent, default_policy::default_policy};
 use lictor_runtime::accept::Slot;
 use lictor_server::{
     Server,
+    ca::token_streams::ListedStream,
     remote_services::{Leases, RemoteServices},
 };
 use lictor_store::Subscription;
@@ -69,6 +72,7 @@ pub(super) struct Watch {
     has_logged_omitted_rules: bool,
     not_before: Instant,
     _slot: Slot,
+    _listed: Option<ListedStream>,
 }
 
 /// The result of one compilation.
@@ -107,7 +111,15 @@ impl Watch {
     ) -> Result<Box<Self>, Status> {
         request.upstreams.shrink_to_fit();
         let role = agent.role.as_ref().ok_or_else(not_a_server)?;
+        let proxy = || TokenProxy {
+            service: target.subject().service().to_owned(),
+            node: target.node().unwrap_or_default().to_owned(),
+            proxy_id: target.registration().map(|it| it.id.to_string()).unwrap_or_default(),
+        };
         Ok(Box::new(Self {
+            _listed: requester
+                .token(agent)?
+                .map(|it| role.authority.token_streams.add(it, proxy())),
             agent: agent.clone(),
             server: role.server.clone(),
             cache: role.compile_cache.clone(),
@@ -143,6 +155,10 @@ impl Watch {
             Some((item, state))
         };
         stream::unfold(Some((MeshUpdates::new(self), shutdown)), next_item).boxed()
+    }
+
+    pub(super) fn token(&self) -> Result<Option<Arc<StoredToken>>, Status> {
+        self.requester.token(&self.agent)
     }
 
     pub(super) fn target(&self) -> &Target {

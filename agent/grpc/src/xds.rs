@@ -8,6 +8,7 @@ mod relay;
 mod replay;
 mod status;
 mod stream;
+mod withdrawn;
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,10 +31,11 @@ use crate::{
     admission::Admission,
     framing::{Handler, HttpFuture, request_messages, stream_response},
     gateway,
-    identity::Requester,
+    identity::{self, Requester},
     relay::Relay,
-    subject,
+    subject::{self, Target},
     watch::Watch,
+    withdrawal::{self, is_withdrawal},
 };
 
 pub(super) const DELTA_PATH: &str =
@@ -99,19 +101,60 @@ impl Handler for XdsService {
 }
 
 impl XdsServer {
-    async fn serve(&self, head: Request<()>, body: Body) -> Result<http::Response<Body>, Status> {
-        let slot = self.admission.admit_stream(&head)?;
-        let requester = self.admission.identify(&head).await?;
-        if matches!(requester, Requester::Pod { .. }) {
-            return Err(Status::permission_denied(
+    async fn identify(&self, head: &Request<()>) -> Result<Requester, Status> {
+        match self.admission.identify(head).await {
+            Ok(Requester::Pod { .. }) => Err(Status::permission_denied(
                 "Envoy is supported on VMs and Nomad only; a pod needs lictor-sidecar",
-            ));
+            )),
+            Ok(requester) => Ok(requester),
+            Err(refusal) => Err(self.classify(head, refusal).await),
         }
-        let opening = Opening::read(body).await?;
+    }
+
+    async fn authorize(
+        &self,
+        head: &Request<()>,
+        requester: Result<Requester, Status>,
+        proxy_id: &str,
+    ) -> Result<(Requester, Target), Status> {
         let node = head.metadata().get_bin(NODE_KEY).and_then(|name| name.to_bytes().ok());
         let node = String::from_utf8_lossy(node.as_deref().unwrap_or_default());
-        let requested = Subject::ProxyId(opening.node.id.clone());
-        let target = subject::find(&self.agent, &requester, Some(requested), &node).await?;
+        let requested = Subject::ProxyId(proxy_id.to_owned());
+        let refusal = match requester {
+            Ok(requester) => {
+                match subject::find(&self.agent, &requester, Some(requested.clone()), &node).await {
+                    Ok(target) => return Ok((requester, target)),
+                    Err(refusal) => self.classify(head, refusal).await,
+                }
+            }
+            Err(refusal) => refusal,
+        };
+        let token = identity::token_hash(&self.agent, head);
+        withdrawal::report(&self.agent, token, &node, Some(&requested), &refusal).await;
+        Err(refusal)
+    }
+
+    async fn classify(&self, head: &Request<()>, refusal: Status) -> Status {
+        withdrawal::classify(&self.agent, identity::token_hash(&self.agent, head), refusal).await
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        head: Request<()>,
+        body: Body,
+    ) -> Result<http::Response<Body>, Status> {
+        let slot = self.admission.admit_stream(&head)?;
+        let requester = match self.identify(&head).await {
+            Err(refusal) if !is_withdrawal(&refusal) => return Err(refusal),
+            result => result,
+        };
+        let opening = Opening::read(body).await?;
+        let (requester, target) = match self.authorize(&head, requester, &opening.node.id).await {
+            Err(refusal) if is_withdrawal(&refusal) => {
+                return withdrawn::serve(self, head, opening, refusal, slot).map(stream_response);
+            }
+            result => result?,
+        };
         let server = self.admission.server()?.clone();
         let reporter = StatusReporter::new(server, &target, opening.node.version());
         if let Some(gateway) = gateway::find(&target) {

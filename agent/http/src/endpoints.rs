@@ -20,6 +20,7 @@ mod keyring;
 mod kv;
 mod near;
 mod operator;
+mod other_servers;
 mod pprof;
 mod prepared_query;
 pub(crate) mod rebuild;

@@ -91,6 +91,13 @@ impl Context {
         Ok(self.agent.acl.revalidate(&self.credential, &self.caller)?)
     }
 
+    /// Returns the caller's ACL token on a server, unless the caller has none.
+    pub(crate) fn token(
+        &self,
+    ) -> Result<Option<Arc<lictor_core::state::acl::StoredToken>>, HttpError> {
+        Ok(self.agent.acl.require_token(&self.agent.store.snapshot(), &self.credential)?)
+    }
+
     /// Resolves the caller's token again after the request has been blocked. A client agent may
     /// have to query a server.
     ///

@@ -258,6 +258,30 @@ impl SyncStep {
         local.service(id).map(|local| &**local)
     }
 
+    /// A deleted service token must not freeze the instance's health, so the node's token is tried
+    /// next.
+    async fn apply(
+        &self,
+        registrar: &CatalogRegistrar,
+        local: &LocalRegistrations,
+        node: &Node,
+        store: &Store,
+    ) -> Result<(), RegisterError> {
+        let result = registrar.apply(self.command(node), self.service(local)).await;
+        let (Self::Check(check), Err(RegisterError::Refused { status: StatusCode::FORBIDDEN, .. })) =
+            (self, &result)
+        else {
+            return result;
+        };
+        if !store.snapshot().catalog.is_health_update(&node.name, check) {
+            return result;
+        }
+        match registrar.apply(self.command(node), None).await {
+            Err(RegisterError::Refused { status: StatusCode::FORBIDDEN, .. }) => result,
+            retried => retried,
+        }
+    }
+
     /// Logs that the servers rejected this catalog write. COMPAT: the ACL messages are Consul's.
     fn log_rejection(&self, status: StatusCode, reason: &str) {
         match self {
@@ -385,7 +409,7 @@ pub async fn sync(
     lictor_runtime::failpoint::panic_if_armed("anti_entropy", node.name.as_ref());
     let steps = plan(&table, &node, written.overlay(&store.snapshot().catalog, now), scope, now);
     let apply = async |step: SyncStep| {
-        let refusal = match registrar.apply(step.command(&node), step.service(&table)).await {
+        let refusal = match step.apply(registrar, &table, &node, store).await {
             Ok(()) => {
                 step.log();
                 None

@@ -44,6 +44,7 @@ use lictor_api::{
     },
     upstream::MeshGatewayMode,
 };
+pub use lictor_core::state::holders::Revoked;
 use lictor_core::{
     acl::Caller,
     state::{ConfigEntries, State, Topic, WatchSet},
@@ -83,6 +84,8 @@ pub struct ProxyConfig {
     /// The service whose certificate the proxy presents.
     pub service: String,
     pub trust_bundle: TrustBundle,
+    /// Applies to callers and to upstreams.
+    pub revoked: Revoked,
     /// `None` for a gateway, and for a proxy without a registration, which only makes outbound
     /// connections.
     pub inbound: Option<InboundListener>,
@@ -201,6 +204,7 @@ pub fn compile(
     options: CompileOptions<'_>,
 ) -> Option<(ProxyConfig, UpstreamPlan)> {
     topics.add(Topic::Roots);
+    topics.add(Topic::RevokedHolders);
     let ca = state.ca.as_deref()?;
     let service = subject.service();
     topics.add(Topic::config_entry(SERVICE_DEFAULTS, service));
@@ -222,6 +226,7 @@ pub fn compile(
     let mut config = ProxyConfig {
         service: service.to_owned(),
         trust_bundle: TrustBundle::new(ca, options.datacenter),
+        revoked: state.holders.revoked().clone(),
         inbound,
         policy,
         request_handling,

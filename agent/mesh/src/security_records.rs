@@ -22,7 +22,11 @@ const SAVED_KINDS: [&str; 5] =
 pub fn collect(state: &State, datacenter: &str, cluster: Option<&str>) -> SecurityRecords {
     let mut records = SecurityRecords::default();
     for (service, pods) in state.catalog.revoked() {
-        records.pods.entry(service.as_str().to_owned()).or_default().0.extend(pods.keys());
+        // The pods of other datacenters return through replication.
+        let row = |pod| state.holders.rows().get(&(pod, Some(service.clone())));
+        for pod in pods.keys().filter(|it| row(**it).is_none_or(|row| row.confirmed_at > 0)) {
+            records.pods.entry(service.as_str().to_owned()).or_default().0.insert(*pod);
+        }
     }
     for service in state.catalog.instances().map(|it| it.service) {
         let meta = |key| service.meta.get(key).map(String::as_str);

@@ -55,7 +55,8 @@ pub struct DeltaEncoder {
     gateway: Option<u64>,
     virtual_hosts: SentItems,
     linked_services: SentItems,
-    revoked: Revocations,
+    /// The revoked pods, and all other revocations.
+    revoked: [Revocations; 2],
     declared: SentUpstreams,
     /// A transparent proxy may have thousands of routes, so even their hashes are not kept.
     transparent: Option<Box<TransparentListener>>,
@@ -73,7 +74,7 @@ impl DeltaEncoder {
             gateway: None,
             virtual_hosts: SentItems::default(),
             linked_services: SentItems::default(),
-            revoked: Revocations::new(),
+            revoked: Default::default(),
             declared: SentUpstreams::default(),
             transparent: None,
         }
@@ -135,8 +136,14 @@ impl DeltaEncoder {
         let (linked_services, removed_linked_services) =
             self.linked_services.update(linked, |it| &it.service, cache);
         let intentions = if_changed(cache, &mut self.intentions, intentions(&config.policy));
-        let revocations = diff_revocations(&self.revoked, &config.policy.revocations);
-        self.revoked = config.policy.revocations;
+        let revoked = [config.policy.revocations, config.revoked.by_service];
+        let revocations = self
+            .revoked
+            .iter()
+            .zip(&revoked)
+            .flat_map(|(old, new)| diff_revocations(old, new))
+            .collect();
+        self.revoked = revoked;
         v1::WatchResponse {
             roots: if_changed(cache, &mut self.roots, roots(config.trust_bundle)),
             proxy: if_changed(cache, &mut self.proxy, proxy),
@@ -158,19 +165,18 @@ fn if_changed<M: Message>(cache: &CompileCache, sent: &mut Option<u64>, message:
     (sent.replace(hash) != Some(hash)).then_some(message)
 }
 
-/// Returns the pods that were revoked or reinstated between `old` and `new`.
+/// Returns the holders that were revoked or reinstated between `old` and `new`.
 fn diff_revocations(old: &Revocations, new: &Revocations) -> Vec<v1::Revocation> {
-    let only_in = |pods: Option<&RevokedPods>, others: Option<&RevokedPods>| -> Vec<u64> {
-        let pods = pods.into_iter().flat_map(RevokedPods::keys);
-        let is_in_others = |pod| others.is_some_and(|others| others.contains_key(pod));
-        pods.filter(|pod| !is_in_others(*pod)).map(|pod| pod.0).collect()
-    };
+    let none = RevokedPods::new();
     let changes = changed_keys(old, new).map(|service| {
-        let (old, new) = (old.get(&service), new.get(&service));
+        let [old, new] = [old, new].map(|it| it.get(&service).unwrap_or(&none));
+        let missing_from = |ids: &RevokedPods| {
+            changed_keys(old, new).filter(|id| !ids.contains_key(id)).map(|id| id.0).collect()
+        };
         v1::Revocation {
             service: service.to_string(),
-            revoked: only_in(new, old),
-            reinstated: only_in(old, new),
+            revoked: missing_from(old),
+            reinstated: missing_from(new),
         }
     });
     changes.filter(|change| !(change.revoked.is_empty() && change.reinstated.is_empty())).collect()

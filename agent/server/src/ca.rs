@@ -15,6 +15,7 @@ pub mod expiry;
 mod external_expiry;
 mod file_expiry;
 pub mod gateway_names;
+pub mod holders;
 pub(crate) mod imported;
 pub mod intermediate;
 pub mod leaf;
@@ -22,11 +23,13 @@ pub mod limiter;
 pub mod prune;
 pub mod publish;
 mod renewal;
+pub mod revocation;
 pub mod roots;
 mod rotation;
 mod secondaries;
 pub mod server_tls;
 pub mod sign;
+pub mod token_streams;
 pub mod usability;
 mod vault;
 
@@ -51,7 +54,7 @@ use lictor_auth::kubernetes::Kubernetes;
 use lictor_core::{
     feature_level::WRITTEN_FORM_LEVEL,
     fsm::{CaCommand, Command},
-    state::{CertificateAuthority, State, Topic, WatchSet},
+    state::{CertificateAuthority, State, Topic, WatchSet, acl::StoredToken},
 };
 use lictor_runtime::{Backoff, pool};
 use lictor_transport::tls::auto_encrypt::{SignRequest, SignedCertificate};
@@ -98,6 +101,15 @@ pub enum CaError {
     /// share of that limit. The caller may retry.
     #[error("Rate limit reached, try again later")]
     RateLimited,
+    #[error("Permission denied: the token's mesh certificates are revoked; use a new token")]
+    Revoked,
+    #[error(
+        "the table of certificate holders is full, and service {0:?} has used its share: reuse \
+         tokens, or lower LeafCertTTL and wait until older rows expire"
+    )]
+    TableFull(String),
+    #[error("{0}")]
+    InvalidRevocation(String),
     /// The certificate request is invalid. Not retryable.
     #[error(transparent)]
     Request(#[from] CertificateRequestError),
@@ -199,6 +211,7 @@ pub struct MeshCa {
     primary_datacenter: Option<String>,
     signing_limiter: SigningLimiter,
     leaf_cache: LeafCache,
+    pub token_streams: Arc<token_streams::TokenStreams>,
     encryption: Option<KeyEncryption>,
     vault_error: ArcSwapOption<String>,
     external_expiries: ArcSwap<external_expiry::ExternalExpiries>,
@@ -216,6 +229,7 @@ impl MeshCa {
             primary_datacenter: None,
             signing_limiter: SigningLimiter::default(),
             leaf_cache: LeafCache::default(),
+            token_streams: Arc::default(),
             encryption: None,
             vault_error: ArcSwapOption::empty(),
             external_expiries: ArcSwap::default(),
@@ -244,6 +258,7 @@ impl MeshCa {
             () = shutdown.cancelled() => {}
             () = Box::pin(self.maintain_stored_key(config)) => {}
             () = Box::pin(self.maintain_vault()) => {}
+            () = Box::pin(self.record_connected_tokens()) => {}
         }
     }
 
@@ -393,11 +408,18 @@ impl MeshCa {
     ) -> Result<SignedLeafCertificate, CaError> {
         let service = grant.service;
         sign::check_service_name(service)?;
+        holders::admit(&self.server.store().snapshot(), grant, priority)?;
         let ca = self.wait_for_signing_slot(&format!("service/{service}"), priority).await?;
         let spiffe_id = SpiffeId::service(&ca.trust_domain(), &self.datacenter, service);
         let key = sign::validate_csr_and_get_public_key(csr_der, &spiffe_id)?;
         let identity = CertificateIdentity::Service { datacenter: &self.datacenter, grant };
         let issued = issue(&ca, &key, identity).await?;
+        if holders::has_revoked_intermediate(&self.server.store().snapshot(), &ca) {
+            return Err(CaError::NoIntermediate);
+        }
+        if let Some(token) = grant.token {
+            Box::pin(self.record_token(token, service, issued.not_after.unsigned_abs())).await?;
+        }
         Ok(SignedLeafCertificate { issued, spiffe_id, ca })
     }
 
@@ -423,7 +445,7 @@ impl MeshCa {
         })
     }
 
-    /// Returns the cached leaf certificate and private key of `service`.
+    /// Returns the cached leaf certificate and private key of `service` for `token`.
     ///
     /// If the certificate's modify index equals `index`, the call waits up to `wait` for a new
     /// certificate. The call fails if no valid certificate is cached and the CA cannot sign a new
@@ -431,10 +453,12 @@ impl MeshCa {
     pub async fn service_leaf_certificate(
         &self,
         service: &str,
+        token: Option<&StoredToken>,
         index: u64,
         wait: Duration,
     ) -> Result<LeafCert, CaError> {
-        self.leaf_cache.get_or_wait_for_newer(self, service, index, wait).await
+        let grant = ServiceGrant { service, token, ..ServiceGrant::default() };
+        self.leaf_cache.get_or_wait_for_newer(self, grant, index, wait).await
     }
 
     /// Waits until `CSRMaxPerSecond` allows a certificate for `identity`. Returns the CA state with

@@ -549,6 +549,7 @@ fn command_latency_metric(command: &Command) -> Option<&'static Sample> {
         | Command::Replication(_)
         | Command::VirtualAddress(_)
         | Command::SetSecurityProfile(_)
+        | Command::Holder(_)
         | Command::ServiceRoutes(_) => None,
     }
 }

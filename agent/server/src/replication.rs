@@ -1,7 +1,7 @@
 //! Replication from the primary datacenter to a secondary one.
 //!
 //! The leader of a secondary copies the config entries ([`entries`]), the ACL data ([`acl`]) and the
-//! CA roots ([`ca`]).
+//! CA roots ([`ca`]). It exchanges revocations with the primary ([`holders`]).
 //! Every leader also asks the other datacenters for their primary ([`federation`]). [`review`]
 //! switches an independent secondary, and [`Progress`] reports on all of them.
 //!
@@ -14,6 +14,7 @@ mod ca_report;
 pub mod entries;
 mod error;
 pub mod federation;
+pub mod holders;
 mod progress;
 mod report;
 mod restore;

@@ -14,7 +14,7 @@ use std::{
 use lictor_api::{
     mesh::{
         ENVOY_VERSION_PREFIX, MAX_REPORTED_FAILURES, MAX_REPORTED_TEXT_BYTES, REPORT_PERIOD,
-        v1::{ConnectionFailure, ReportedProblem, SidecarStatus},
+        v1::{ConnectionFailure, ReportedProblem, SidecarStatus, reported_problem::Code},
     },
     names::{fold, prefix},
     server::v1::{ReportingProxy, StoreSidecarReportRequest},
@@ -28,6 +28,8 @@ use super::Server;
 
 /// A report expires after its sidecar has missed three periodic reports.
 const REPORT_LIFETIME: Duration = REPORT_PERIOD.saturating_mul(3);
+/// A proxy without access retries sooner. Envoy's longest pause is 30 seconds.
+const WITHDRAWAL_LIFETIME: Duration = Duration::from_secs(45);
 /// Approximate memory limit for all reports. Above the limit, the oldest reports are evicted.
 const MAX_TOTAL_REPORT_BYTES: usize = 16 * 1024 * 1024;
 /// Estimated memory that a report uses in addition to its strings and failures.
@@ -70,12 +72,29 @@ pub(crate) struct SidecarReportStore {
     /// The keys of `by_proxy`, sorted by the expiry of their reports.
     by_expiry: BTreeSet<(Instant, ProxyKey)>,
     total_bytes: usize,
+    /// The registered proxies without access, each with an expiry. They are apart from the reports,
+    /// so that a stolen token cannot replace the status of a working proxy.
+    withdrawn: BTreeMap<ProxyKey, (Instant, ProxyProblem)>,
 }
 
 impl SidecarReportStore {
     /// Stores a report, replacing any earlier report of the same proxy.
     fn insert(&mut self, request: StoreSidecarReportRequest, now: Instant) {
         let key = (fold(&request.node).into_owned(), request.proxy_id);
+        if let Some(problem) = request
+            .status
+            .iter()
+            .flat_map(|it| &it.problems)
+            .find(|it| it.code() == Code::AccessWithdrawn)
+        {
+            let (node, proxy_id) = key.clone();
+            let problem =
+                ProxyProblem { node, proxy_id, ..read_problem(&request.service, problem) };
+            if self.withdrawn.insert(key, (now + WITHDRAWAL_LIFETIME, problem)).is_none() {
+                self.withdrawn.retain(|_, (expires, _)| *expires > now);
+            }
+            return;
+        }
         let report = SidecarReport {
             service: request.service,
             reported_at: jiff::Timestamp::now().as_second(),
@@ -247,11 +266,13 @@ impl Server {
         self.lock_sidecar_reports().problem_reports(service, is_problem, Instant::now())
     }
 
-    /// Marks the Envoys among `proxies`, and returns the problems of all.
+    /// Marks the Envoys among `proxies`, and returns their problems and those of the proxies without access.
     pub(crate) fn read_statuses(&self, proxies: &mut [ReportingProxy]) -> Vec<ProxyProblem> {
-        let (store, mut problems) = (self.lock_sidecar_reports(), Vec::new());
+        let (mut store, mut problems) = (self.lock_sidecar_reports(), Vec::new());
         for ReportingProxy { node, proxy_id, is_envoy, .. } in proxies {
-            let Some(stored) = store.by_proxy.get(&(node.clone(), proxy_id.clone())) else {
+            let key = (node.clone(), proxy_id.clone());
+            store.withdrawn.remove(&key);
+            let Some(stored) = store.by_proxy.get(&key) else {
                 continue;
             };
             let SidecarReport { service, status, .. } = &stored.report;
@@ -262,6 +283,8 @@ impl Server {
                 ..read_problem(service, problem)
             }));
         }
+        store.withdrawn.retain(|_, (expires, _)| *expires > Instant::now());
+        problems.extend(store.withdrawn.values().map(|it| it.1.clone()));
         problems
     }
 

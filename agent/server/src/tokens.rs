@@ -5,14 +5,17 @@
 //! resumes the work, and the other initial tokens are not recreated if they are deleted later.
 //!
 //! An expired token is rejected from the moment it expires, whether or not it has been deleted.
-//! Deletion only keeps the table small.
+//! Deletion keeps the table small. Under the strict profile, it also revokes the certificates.
 
 use std::{
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use lictor_api::types::acl::{ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT_ID, Link, Token};
+use lictor_api::types::{
+    acl::{ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT_ID, Link, Token},
+    revocation::Cause,
+};
 use lictor_config::runtime::Acl;
 use lictor_core::{
     acl::identity::{self, InvalidIdentity},
@@ -119,10 +122,9 @@ async fn create_and_expire_tokens(server: &Server, initial: &InitialTokens) {
         let mut expired = state.acl.expired(now);
         if !expired.is_empty() {
             expired.truncate(MAX_DELETIONS_PER_COMMAND);
-            log_failure_and_back_off(
-                server.propose(Command::Acl(AclCommand::DeleteTokens(expired))).await,
-            )
-            .await;
+            let deletion =
+                AclCommand::DeleteTokens(expired).with_revocation(&state, Cause::Ended, now);
+            log_failure_and_back_off(server.propose(deletion).await).await;
             continue;
         }
         let timer = async {

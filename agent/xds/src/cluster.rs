@@ -42,6 +42,7 @@ use lictor_mesh::{
 use prost::{Message as _, Name as _};
 
 use crate::{
+    anchors::Anchors,
     endpoints,
     message::{duration, from_stream, is_ip, number, pack, positive},
     resource::{Content, Group, Kind, Resource},
@@ -68,6 +69,7 @@ pub(crate) struct UpstreamCluster<'a> {
     pub(crate) protocol: Protocol,
     pub(crate) trust_domain: &'a str,
     pub(crate) datacenter: &'a str,
+    pub(crate) anchors: &'a Anchors,
 }
 
 impl UpstreamCluster<'_> {
@@ -108,7 +110,8 @@ impl UpstreamCluster<'_> {
 
     fn without_endpoints(&self) -> envoy::Cluster {
         let limits = &self.upstream.settings.limits;
-        let (default_socket, transport_socket_matches) = endpoints::transport_sockets(self.cluster);
+        let (default_socket, transport_socket_matches) =
+            endpoints::transport_sockets(self.cluster, self.anchors);
         let (policy, lb_config) = load_balancer(self.cluster.load_balancer.unwrap_or_default());
         let timeout = self.upstream.connect_timeout(self.cluster);
         envoy::Cluster {

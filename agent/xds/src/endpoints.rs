@@ -20,6 +20,7 @@ use lictor_mesh::proxy::{Cluster, Encoding, Endpoint, Role};
 use prost::Message as _;
 
 use crate::{
+    anchors::Anchors,
     message::{is_ip, number, socket_address},
     tls,
 };
@@ -49,16 +50,19 @@ impl<'a> Peer<'a> {
 /// Returns the TLS settings of the first endpoint, and those that other endpoints select.
 ///
 /// A cluster without endpoints gets settings that accept no server.
-pub(crate) fn transport_sockets(cluster: &Cluster) -> (TransportSocket, Vec<TransportSocketMatch>) {
+pub(crate) fn transport_sockets(
+    cluster: &Cluster,
+    anchors: &Anchors,
+) -> (TransportSocket, Vec<TransportSocketMatch>) {
     let first = cluster.endpoints.first().map_or(Peer("none", ""), Peer::of);
     let all = cluster.endpoints.iter().chain(cluster.backup_endpoints.iter()).map(Peer::of);
     let others = BTreeSet::from_iter(all.filter(|peer| *peer != first));
     let matches = others.into_iter().enumerate().map(|(position, peer)| TransportSocketMatch {
         name: format!("peer_{position}"),
         r#match: Some(peer.selector()),
-        transport_socket: Some(tls::mesh_client(peer.0, peer.1)),
+        transport_socket: Some(tls::mesh_client(peer.0, peer.1, anchors)),
     });
-    (tls::mesh_client(first.0, first.1), matches.collect())
+    (tls::mesh_client(first.0, first.1, anchors), matches.collect())
 }
 
 /// Returns whether Envoy must resolve host names, which it does only for inline endpoints.

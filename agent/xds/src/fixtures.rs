@@ -74,6 +74,7 @@ pub(crate) fn config() -> ProxyConfig {
         policy: policy(&[], true),
         request_handling: RequestHandling { inbound_http: Some(http), ..Default::default() },
         redirection: None,
+        revoked: Default::default(),
         gateway: None,
         omits_http_rules: false,
         accepts_traffic_reports: false,

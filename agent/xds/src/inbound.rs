@@ -17,6 +17,7 @@ mod name_pattern;
 pub(crate) mod preparation;
 pub(crate) mod prerequisites;
 mod requests;
+mod revoked;
 mod scripts;
 pub(crate) mod sources;
 
@@ -37,7 +38,7 @@ use envoy_types::pb::{
 use lictor_api::mesh::v1::Protocol;
 use lictor_mesh::proxy::{Application, InboundListener, ProxyConfig};
 
-use self::{external_authorization::ConnectionChecks, sources::Sources};
+use self::{external_authorization::ConnectionChecks, revoked::RevokedCallers, sources::Sources};
 use crate::{
     cluster,
     listener::{
@@ -50,10 +51,12 @@ use crate::{
 
 /// COMPAT: Consul uses these two names, and they appear in metrics.
 const APPLICATION_CLUSTER: &str = "local_app";
-const PUBLIC_LISTENER: &str = "public_listener";
+pub(crate) const PUBLIC_LISTENER: &str = "public_listener";
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub(crate) fn translate(config: &ProxyConfig, settings: &Settings, group: &mut Group) {
+    let revoked = RevokedCallers::of(config);
+    group.add(tls::roots(tls::CALLER_ROOTS, settings.anchors.without(revoked.mailboxes())));
     let Some(inbound) = &config.inbound else { return };
     let (application, http) = (&inbound.application, &config.request_handling.inbound_http);
     let protocol = http.as_ref().map_or(Protocol::Tcp, |http| http.protocol());
@@ -61,9 +64,9 @@ pub(crate) fn translate(config: &ProxyConfig, settings: &Settings, group: &mut G
     group.add(cluster::resource(&cluster::fixed(APPLICATION_CLUSTER, address, protocol, timeout)));
     expose::translate(inbound, settings, group);
     // The HTTP connections of an earlier listener can outlive a change of the protocol to TCP.
-    let filters = filters::translate(config, settings.features, group);
+    let filters = filters::translate(config, &revoked, settings.features, group);
     let idle_timeout = inbound.idle_timeout.unwrap_or(DEFAULT_IDLE_TIMEOUT);
-    let resource = match http {
+    let mut resource = match http {
         Some(http) => {
             group.add(requests::translate_routes(config, http));
             let tls = tls::mesh_server(callers::any(&settings.trust_domain), &["h2", "http/1.1"]);
@@ -92,6 +95,7 @@ pub(crate) fn translate(config: &ProxyConfig, settings: &Settings, group: &mut G
             })
         }
     };
+    resource.withdrawals = revoked.withdrawals(config);
     if inbound.port != 0 {
         group.add(resource);
     }

@@ -13,6 +13,7 @@
 
 #![forbid(unsafe_code)]
 
+mod anchors;
 mod cluster;
 mod endpoints;
 mod expression;
@@ -32,6 +33,7 @@ mod tls;
 mod tracing;
 mod translator;
 mod transparent;
+mod withdrawal;
 
 pub use self::{
     recording::Recording,
@@ -39,6 +41,7 @@ pub use self::{
     resource::{EndpointChanges, Kind, Problem, Resources},
     session::{Session, TooManyNames},
     translator::Translator,
+    withdrawal::Withdrawal,
 };
 
 #[cfg(test)]

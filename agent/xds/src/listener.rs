@@ -34,6 +34,7 @@ use lictor_mesh::proxy::ProxyConfig;
 use prost::Message as _;
 
 use crate::{
+    anchors::Anchors,
     message::{duration, flag, from_stream, pack, positive, socket_address},
     request::Features,
     resource::{Content, Group, Kind, Resource},
@@ -47,6 +48,7 @@ pub(crate) struct Settings {
     pub(crate) trust_domain: String,
     pub(crate) datacenter: String,
     pub(crate) features: Features,
+    pub(crate) anchors: Anchors,
     max_header_kib: u32,
     logs_requests: bool,
     tracing: Option<Tracing>,
@@ -61,6 +63,7 @@ impl Settings {
             trust_domain: config.trust_bundle.trust_domain.clone(),
             datacenter: config.trust_bundle.datacenter.clone(),
             features,
+            anchors: Anchors::new(config),
             max_header_kib: http.map_or(0, |it| it.max_header_bytes.div_ceil(1024)),
             logs_requests: http.is_some_and(|it| it.log_requests),
             tracing: tracing::translate(config, group),

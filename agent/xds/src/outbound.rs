@@ -32,9 +32,9 @@ pub(crate) fn translate(id: &str, upstream: &Upstream, settings: &Settings) -> G
         if let Some(reason) = &cluster.rejection {
             group.report(format!("the upstream {id:?} cannot be used: {reason}"));
         }
-        let (name, Settings { trust_domain, datacenter, .. }) =
+        let (name, Settings { trust_domain, datacenter, anchors, .. }) =
             (cluster_name(id, target), settings);
-        UpstreamCluster { name, upstream, cluster, protocol, trust_domain, datacenter }
+        UpstreamCluster { name, upstream, cluster, protocol, trust_domain, datacenter, anchors }
             .translate(&mut group);
     }
     let mut dependents = Vec::new();

@@ -98,6 +98,8 @@ pub struct EnvoyVersion {
 pub(crate) struct Features {
     pub(crate) sourced_metadata: bool,
     pub(crate) tcp_backoff: bool,
+    /// Whether RBAC can match any kind of name in a certificate.
+    pub(crate) typed_principals: bool,
     /// Whether a cluster can have a Lua filter.
     pub(crate) cluster_scripts: bool,
     /// Whether it can connect to the application after an authorization check.
@@ -110,6 +112,7 @@ impl Features {
         Self {
             sourced_metadata: since(33),
             tcp_backoff: since(34),
+            typed_principals: since(36),
             cluster_scripts: since(36),
             delayed_connections: since(37),
         }

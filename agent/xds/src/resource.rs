@@ -77,6 +77,7 @@ pub(crate) struct Resource {
     /// Envoy reads a file only when it gets the resource, so the resource is sent regularly.
     pub(crate) reads_files: bool,
     pub(crate) renewal: Option<Arc<Renewal>>,
+    pub(crate) withdrawals: Withdrawals,
     /// Set for the filter that applies the intentions.
     pub(crate) prerequisites: Option<Arc<Prerequisites>>,
     pub(crate) jwt_filter: Option<Arc<JwtFilter>>,
@@ -90,6 +91,14 @@ pub(crate) enum Renewal {
     LostCaller(Sources<bool>),
     /// Envoy sets the mode when it creates the socket. The names for all modes start with `id`.
     SocketMode { id: String, path: String },
+}
+
+/// The indexes of the last revocations by administrators. A new one for a caller drains the public
+/// listener. Other revocations are too frequent for that, because a drain affects all callers.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Withdrawals {
+    pub(crate) of_callers: u64,
+    pub(crate) of_all: u64,
 }
 
 #[derive(Clone)]
@@ -116,6 +125,7 @@ impl Resource {
             upstream: None,
             reads_files: false,
             renewal: None,
+            withdrawals: Withdrawals::default(),
             prerequisites: None,
             jwt_filter: None,
             jwt_provider: None,

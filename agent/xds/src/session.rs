@@ -259,7 +259,9 @@ impl Session {
                 return None;
             }
             // A denied caller could open a stream on the new listener, which no drain would end.
-            Kind::Listener if self.holds_intentions() => return None,
+            Kind::Listener if self.holds_intentions() || self.holds_secrets(resources) => {
+                return None;
+            }
             Kind::Cluster if !batch.removed.is_empty() && !self.are_routes_current(resources) => {
                 // The old filter keeps its downloads until the new one can follow at once.
                 let is_prepared = self.channel(Kind::HttpFilter).can_send()
@@ -281,6 +283,12 @@ impl Session {
         channel.isolate_suspect(&mut batch);
         let is_awaited = kind.is_wildcard() && !channel.has_responded();
         (is_awaited || !batch.is_empty()).then_some(batch)
+    }
+
+    fn holds_secrets(&self, resources: &Resources) -> bool {
+        let channel = self.channel(Kind::Secret);
+        channel.awaits_acknowledgement()
+            && !channel.changes(Kind::Secret, resources.of(Kind::Secret)).is_empty()
     }
 
     fn is_current(&self, resources: &Resources, kind: Kind) -> bool {

@@ -1,7 +1,7 @@
 //! The mTLS settings of listeners and clusters.
 //!
 //! They refer to the certificate and the roots by name. A rotation therefore replaces no listener
-//! or cluster, and closes no connection.
+//! or cluster, and closes no connection. Only a cluster with revocations has its own roots.
 
 use envoy_types::pb::{
     envoy::{
@@ -22,17 +22,19 @@ use envoy_types::pb::{
     google::protobuf::Any,
 };
 use lictor_api::types::connect::LeafCert;
-use lictor_mesh::proxy::TrustBundle;
 use prost::Message as _;
 
 use crate::{
+    anchors::Anchors,
     matcher,
     message::{data, flag, from_stream, is_ip, pack},
     resource::{Content, Kind, Resource},
 };
 
 const CERTIFICATE: &str = "certificate";
-const ROOTS: &str = "roots";
+pub(crate) const CALLER_ROOTS: &str = "roots";
+/// Each cluster parses its roots, so it must not get the revocations of all callers.
+pub(crate) const UPSTREAM_ROOTS: &str = "upstream-roots";
 
 pub(crate) fn certificate(leaf: &LeafCert) -> Resource {
     let certificate = TlsCertificate {
@@ -57,12 +59,10 @@ pub(crate) fn certificate_pem(resource: &Resource) -> Option<String> {
     Some(pem)
 }
 
-pub(crate) fn roots(bundle: &TrustBundle) -> Resource {
-    let roots = bundle.roots_der.iter().map(|der| pem::Pem::new("CERTIFICATE", der.clone()));
-    let pem = pem::encode_many(&roots.collect::<Vec<_>>());
+pub(crate) fn roots(name: &str, pem: String) -> Resource {
     let trusted_ca = Some(data(Specifier::InlineString(pem)));
     let context = CertificateValidationContext { trusted_ca, ..Default::default() };
-    secret_resource(ROOTS, secret::Type::ValidationContext(context))
+    secret_resource(name, secret::Type::ValidationContext(context))
 }
 
 fn secret_resource(name: &str, content: secret::Type) -> Resource {
@@ -74,7 +74,10 @@ fn secret_resource(name: &str, content: secret::Type) -> Resource {
 pub(crate) fn mesh_server(callers: StringMatcher, alpn: &[&str]) -> TransportSocket {
     let alpn_protocols = alpn.iter().map(|&protocol| protocol.to_owned()).collect();
     transport_socket(pack(DownstreamTlsContext {
-        common_tls_context: Some(CommonTlsContext { alpn_protocols, ..mesh_context(callers) }),
+        common_tls_context: Some(CommonTlsContext {
+            alpn_protocols,
+            ..mesh_context(callers, CALLER_ROOTS)
+        }),
         require_client_certificate: flag(true),
         // A resumed session would skip the check of the client's certificate.
         disable_stateful_session_resumption: true,
@@ -86,9 +89,24 @@ pub(crate) fn mesh_server(callers: StringMatcher, alpn: &[&str]) -> TransportSoc
 }
 
 /// Accepts only a server with `spiffe_id`. `server_name` is empty unless a gateway needs it.
-pub(crate) fn mesh_client(spiffe_id: &str, server_name: &str) -> TransportSocket {
+pub(crate) fn mesh_client(
+    spiffe_id: &str,
+    server_name: &str,
+    anchors: &Anchors,
+) -> TransportSocket {
+    let mut context = mesh_context(matcher::exact(spiffe_id), UPSTREAM_ROOTS);
+    // A revocation thus replaces the cluster, which also drains its pooled connections.
+    if let Some(pem) = anchors.for_upstream(spiffe_id) {
+        let trusted_ca = Some(data(Specifier::InlineString(pem)));
+        let validation = CertificateValidationContext {
+            trusted_ca,
+            ..peer(SanType::Uri, matcher::exact(spiffe_id))
+        };
+        context.validation_context_type =
+            Some(ValidationContextType::ValidationContext(validation));
+    }
     transport_socket(pack(UpstreamTlsContext {
-        common_tls_context: Some(mesh_context(matcher::exact(spiffe_id))),
+        common_tls_context: Some(context),
         sni: server_name.to_owned(),
         ..UpstreamTlsContext::default()
     }))
@@ -114,11 +132,11 @@ pub(crate) fn web_client(host: &str, ca: DataSource) -> TransportSocket {
     }))
 }
 
-fn mesh_context(identity: StringMatcher) -> CommonTlsContext {
+fn mesh_context(identity: StringMatcher, roots: &str) -> CommonTlsContext {
     let named = |name: &str| SdsSecretConfig { name: name.to_owned(), sds_config: from_stream() };
     let validation = CombinedCertificateValidationContext {
         default_validation_context: Some(peer(SanType::Uri, identity)),
-        validation_context_sds_secret_config: Some(named(ROOTS)),
+        validation_context_sds_secret_config: Some(named(roots)),
         ..Default::default()
     };
     CommonTlsContext {

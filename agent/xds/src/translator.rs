@@ -59,8 +59,8 @@ impl Translator {
         let mut previous = std::mem::take(&mut self.upstreams);
         if let Some(config) = config {
             self.inbound = Group::default();
-            self.inbound.add(tls::roots(&config.trust_bundle));
             let settings = Settings::new(config, Features::of(self.version), &mut self.inbound);
+            self.inbound.add(tls::roots(tls::UPSTREAM_ROOTS, settings.anchors.for_all_upstreams()));
             inbound::translate(config, &settings, &mut self.inbound);
             if self.settings.as_ref() != Some(&settings) {
                 previous.clear();

@@ -154,7 +154,9 @@ impl Socket {
             Self::Origin(tls) => Pin::new(&mut **tls).poll_read(cx, buffer),
             Self::Instance(instance) => match instance.trust.is_trusted() {
                 true => Pin::new(&mut instance.stream).poll_read(cx, buffer),
-                false => Poll::Ready(Err(io::Error::other("the peer's root CA was removed"))),
+                false => Poll::Ready(Err(io::Error::other(
+                    "the peer's certificate or root CA was revoked",
+                ))),
             },
         }
     }

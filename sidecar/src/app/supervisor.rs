@@ -146,7 +146,7 @@ impl Supervisor {
     }
 
     async fn reconcile_gateway(&mut self, snapshot: &Snapshot) -> GatewayStatus {
-        let Some(settings) = &snapshot.gateway else {
+        let (Some(settings), None) = (&snapshot.gateway, &snapshot.withdrawal) else {
             (self.gateway, self.sni_gateway) = (None, None);
             return GatewayStatus::default();
         };
@@ -225,6 +225,10 @@ impl Supervisor {
 
     /// Opens the public listener, moving it if the registration's address has changed.
     fn open_public(&mut self, snapshot: &Snapshot) -> Option<Result<Bind, String>> {
+        if let Some(reason) = &snapshot.withdrawal {
+            self.open_public = None;
+            return Some(Err(reason.clone()));
+        }
         if snapshot.gateway.is_some() {
             // A pod opens the listener before it knows that it is a gateway.
             self.open_public = None;

@@ -51,7 +51,7 @@ impl BodySource for TestBody {
 pub(crate) fn caller() -> Caller {
     Caller {
         id: SpiffeId::service("td.consul", "dc1", "web"),
-        pod: None,
+        holder: None,
         address: ([127, 0, 0, 2], 40000).into(),
         local_address: ([127, 0, 0, 1], 20000).into(),
         local_id: SpiffeId::service("td.consul", "dc1", "api"),

@@ -8,10 +8,8 @@
 //! The sidecar also replaces its stream periodically, so that a restarted server gets its share of
 //! sidecars. The old stream closes once the new one is accepted.
 //!
-//! A sidecar that loses its permission (a deleted token or a changed policy) keeps serving and
-//! retrying. It gets no new certificate, so its peers reject it once the current one expires. A
-//! token problem therefore never stops traffic immediately. To cut off a workload immediately, use
-//! an intention or revoke its certificate. Neither depends on the cooperation of its sidecar.
+//! A sidecar whose token is refused keeps serving and retrying, unless the servers report a
+//! [`Withdrawal`]. A new token in the token file replaces the stream too.
 
 use std::{
     convert::Infallible,
@@ -24,7 +22,7 @@ use std::{
 
 use lictor_api::{
     error::chain,
-    mesh::{CLUSTER_ID, PROTOCOL_VERSION, pacing, saved::SAVED_STATE_KEY, v1},
+    mesh::{ACL_TOKEN, CLUSTER_ID, PROTOCOL_VERSION, pacing, saved::SAVED_STATE_KEY, v1},
 };
 use lictor_runtime::{Backoff, backoff::jittered_delay};
 use tokio::{
@@ -41,6 +39,7 @@ use crate::{
         servers,
         snapshot::{Snapshot, StaleFilter},
         state::State,
+        token::{Withdrawal, wait_for_other_token},
     },
     error, metrics,
     outcome::{Class, Outcome, Side},
@@ -86,6 +85,7 @@ impl Error {
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum age of a stream. Jitter shortens it by up to half.
 const MAX_STREAM_AGE: Duration = Duration::from_secs(20 * 60);
+const NEW_TOKEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 const RECHECK_DELAY: Duration = Duration::from_secs(60);
 /// Timeout for opening a replacement stream. The old stream is not read during this time.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -104,14 +104,15 @@ pub(crate) async fn run(
     let mut served = false;
     let mut order = StaleFilter::default();
     let mut outage = OutageLogger::default();
+    let (mut withdrawal, mut tokens) = (Withdrawal::default(), Tokens::default());
     loop {
         let mut received = false;
-        let ended = read_stream(saver, connection, &mut order, &mut received).await;
+        let ended = read_stream(saver, connection, &mut order, &mut tokens, &mut received).await;
         connection.send_replace(None);
         saver.end_stream();
         metrics::server_connected(false);
         if received {
-            served = true;
+            (served, withdrawal) = (true, Withdrawal::default());
             // The stream of a pod without an identity ends regularly, which is no outage.
             outage = OutageLogger { is_unreachable: state.has_no_identity(), is_refused: false };
             backoff.reset_delay();
@@ -140,8 +141,26 @@ pub(crate) async fn run(
         } else {
             backoff.next_pause()
         };
-        sleep(pause).await;
+        let limit = if let Error::Status(status) = &failure {
+            withdrawal.record(status, state)
+        } else {
+            pause
+        };
+        drop(
+            timeout(
+                pause.min(limit),
+                Box::pin(wait_for_other_token(&config.credential, tokens.tried.clone())),
+            )
+            .await,
+        );
     }
+}
+
+/// The ACL tokens of the last request and of the last accepted stream.
+#[derive(Default)]
+struct Tokens {
+    tried: Option<String>,
+    accepted: Option<String>,
 }
 
 /// Limits logging during an outage, which can last hours. Unreachable servers and a rejected
@@ -160,7 +179,7 @@ impl OutageLogger {
             let leaf = state.certs.current().borrow().as_ref().map(|now| now.leaf().not_after);
             let until = leaf.and_then(|end| end.duration_since(SystemTime::now()).ok());
             tracing::error!(error = %text, certificate_ends_in = ?until.unwrap_or_default(),
-                "rejected by the servers, serving until the certificate expires");
+                "rejected by the servers, keeping the last known configuration");
         } else if !failure.is_final() && !self.is_unreachable {
             self.is_unreachable = true;
             tracing::warn!(error = %text,
@@ -178,6 +197,7 @@ async fn read_stream(
     saver: &Saver<'_>,
     connection: &watch::Sender<Option<Channel>>,
     order: &mut StaleFilter,
+    tokens: &mut Tokens,
     received: &mut bool,
 ) -> Result<ControlFlow<()>, Error> {
     let Saver { config, state, .. } = *saver;
@@ -185,24 +205,35 @@ async fn read_stream(
     let mut wanted = request(config, &upstreams.borrow_and_update());
     // A sidecar with an identity must keep its routes, or its mesh traffic would leave unencrypted.
     wanted.allows_no_identity &= state.certs.current().borrow().is_none();
-    let mut stream = ConfigStream::open(config, wanted.clone()).await?;
+    let mut stream = ConfigStream::open(saver, wanted.clone(), tokens).await?;
     order.begin_stream(&stream.details.cluster_id);
     if let Some(cluster_id) = saver.restored_cluster.get() {
         order.set_first_cluster(cluster_id);
     }
     let mut snapshot = state.snapshot.borrow().as_ref().clone();
     let mut moving = pin!(sleep(jittered_delay(MAX_STREAM_AGE)));
+    let watch_file =
+        |tokens: &Tokens| Box::pin(wait_for_other_token(&config.credential, tokens.tried.clone()));
+    let mut other_token = Some(watch_file(tokens));
     loop {
         let message = tokio::select! {
             message = stream.messages.message() => message.map_err(Box::new)?,
+            Some(()) = async { other_token.as_mut()?.await; Some(()) } => {
+                other_token = None;
+                moving.set(sleep(Duration::ZERO));
+                continue;
+            }
             () = &mut moving => {
                 // The old stream is not read meanwhile, so the new snapshot cannot be older than
                 // the applied one.
-                match timeout(REOPEN_TIMEOUT, ConfigStream::open(config, wanted.clone())).await {
+                match timeout(REOPEN_TIMEOUT, ConfigStream::open(saver, wanted.clone(), tokens)).await {
                     Ok(Ok(next)) => {
                         stream = next;
                         order.begin_stream(&stream.details.cluster_id);
                         connection.send_replace(Some(stream.details.channel.clone()));
+                    }
+                    Ok(Err(error)) if other_token.is_none() => {
+                        tracing::warn!(error = %error.reason(), "the new token does not work yet, keeping the stream of the old one");
                     }
                     Ok(Err(error)) => {
                         let error = chain(&error);
@@ -210,7 +241,9 @@ async fn read_stream(
                     }
                     Err(_) => tracing::debug!("timed out replacing the configuration stream"),
                 }
-                moving.set(sleep(jittered_delay(MAX_STREAM_AGE)));
+                let delay = if tokens.tried == tokens.accepted { MAX_STREAM_AGE } else { NEW_TOKEN_RETRY_DELAY };
+                moving.set(sleep(jittered_delay(delay)));
+                other_token = Some(watch_file(tokens));
                 continue;
             }
             changed = upstreams.changed() => {
@@ -274,10 +307,17 @@ struct ConfigStream {
 
 impl ConfigStream {
     /// Requests a stream from one of the servers, over a new connection.
-    async fn open(config: &Servers, message: v1::WatchRequest) -> Result<Self, Error> {
+    async fn open(
+        saver: &Saver<'_>,
+        message: v1::WatchRequest,
+        tokens: &mut Tokens,
+    ) -> Result<Self, Error> {
+        let Saver { config, state, .. } = *saver;
+        let request = servers::request(&config.credential, message.clone()).await?;
+        tokens.tried =
+            request.metadata().get(ACL_TOKEN).and_then(|it| it.to_str().ok()).map(str::to_owned);
         let channel = servers::connect(config).await?;
         let mut client = servers::mesh_client(channel.clone());
-        let request = servers::request(&config.credential, message.clone()).await?;
         let owner = owner(config, &request);
         let response = timeout(OPEN_TIMEOUT, client.watch(request))
             .await
@@ -286,6 +326,11 @@ impl ConfigStream {
                 Box::new(tonic::Status::deadline_exceeded(reason))
             })?
             .map_err(Box::new)?;
+        if tokens.accepted.is_some() && tokens.accepted != tokens.tried {
+            tracing::info!("the servers have accepted the new token");
+            state.new_token.send_replace(());
+        }
+        tokens.accepted.clone_from(&tokens.tried);
         let [cluster_id, saved_state] = [CLUSTER_ID, SAVED_STATE_KEY].map(|key| {
             response
                 .metadata()

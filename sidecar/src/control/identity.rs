@@ -6,7 +6,8 @@
 //! - within 30 seconds of a change of the roots, or a fifth of the remaining lifetime if that is
 //!   shorter;
 //! - immediately if it no longer chains to a root, or if the trust domain has changed;
-//! - immediately if the servers report a different service name.
+//! - immediately if the servers report a different service name;
+//! - immediately if it is revoked, or if the proxy has a new ACL token.
 //!
 //! `Sign` uses the connection of the configuration stream, which saves a TLS handshake. Retries can
 //! use a new connection, so that one failing server cannot prevent a renewal. If that connection
@@ -46,7 +47,10 @@ use crate::{
     control::{servers, snapshot::Snapshot, state::State},
     error, metrics,
     outcome::{Class, Outcome, Side},
-    tls::material::{CertificateError, Leaf, LeafSummary, Roots},
+    tls::{
+        chain_cache::Role,
+        material::{CertificateError, Leaf, LeafSummary, Roots},
+    },
 };
 
 /// Timeout for a signing request. It must exceed the time that a server may wait for a pod's
@@ -176,7 +180,9 @@ async fn maintain(
     let mut issued: Option<LeafSummary> = None;
     let mut outage = OutageLogger::default();
     let (mut failures, mut needs_new_connection) = (0_u32, false);
+    let mut new_token = state.new_token.subscribe();
     loop {
+        new_token.mark_unchanged();
         let (service, permit) = match purpose {
             Purpose::LinkedService(permits) => {
                 let permit = permits.acquire().await.ok();
@@ -202,10 +208,13 @@ async fn maintain(
                 if let Some(roots) = &roots {
                     state.certs.set_first_roots(Arc::clone(roots));
                 }
+                let revoked = Box::pin(wait_for_revocation(state, leaf.clone()));
                 state.set_certificate(saved, leaf);
                 tokio::select! {
                     () = wait_for_renewal(&summary, roots, state, known, known_roots) => {}
                     () = wait_for_other_names(state, &gateway_names), if is_for_listeners => {}
+                    () = revoked => {}
+                    _ = new_token.changed() => {}
                 }
                 issued = Some(summary);
                 (failures, needs_new_connection) = (0, false);
@@ -229,7 +238,7 @@ async fn maintain(
                 failures = failures.wrapping_add(1);
                 needs_new_connection = !failure.is_connect_failure()
                     && pacing::retries_sign_on_new_connection(failures, failure.is_rate_limited());
-                tokio::time::sleep(backoff.next_pause()).await;
+                drop(tokio::time::timeout(backoff.next_pause(), new_token.changed()).await);
             }
         }
     }
@@ -356,6 +365,15 @@ fn registered_service(snapshot: &Snapshot) -> Option<String> {
 /// Returns the DNS names that the certificate of an ingress gateway needs.
 fn gateway_names(snapshot: &Snapshot) -> &[String] {
     snapshot.gateway.as_ref().map_or(&[], |gateway| &gateway.mesh_certificate_names)
+}
+
+async fn wait_for_revocation(state: &State, leaf: Leaf) {
+    tokio::time::sleep(MIN_RENEWAL_INTERVAL).await;
+    let chain = leaf.certified_key().cert.split_first();
+    let is_revoked = |now: &Arc<Snapshot>| {
+        chain.is_some_and(|(leaf, rest)| now.revoked.refuses(leaf, rest, Role::Server))
+    };
+    drop(state.snapshot.subscribe().wait_for(is_revoked).await);
 }
 
 async fn wait_for_other_names(state: &State, known: &[String]) {

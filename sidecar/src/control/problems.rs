@@ -20,6 +20,9 @@ pub(crate) fn current(state: &State) -> Vec<ReportedProblem> {
     let mut problems = listener_problems(state);
     problems.extend_from_slice(&state.origin_problems.borrow());
     problems.extend(state.key_health.check(unix_seconds_now().cast_signed()));
+    problems.extend(
+        state.snapshot.borrow().withdrawal.iter().map(|it| problem(Code::AccessWithdrawn, it)),
+    );
     problems.extend(state.traffic.waiting_calls());
     problems.extend(state.save_error.borrow().iter().map(|it| problem(Code::StateNotSaved, it)));
     let errors =
@@ -28,6 +31,7 @@ pub(crate) fn current(state: &State) -> Vec<ReportedProblem> {
     let needs_certificate =
         state.started.elapsed() > FIRST_CERTIFICATE_TIME && !state.has_no_identity();
     let code = match &*state.certs.current().borrow() {
+        Some(identity) if identity.is_revoked() => Some(Code::IdentityUnusable),
         Some(identity) => expiry_code(identity.leaf(), SystemTime::now()),
         None => needs_certificate.then_some(Code::IdentityUnusable),
     };

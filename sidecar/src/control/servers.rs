@@ -138,7 +138,7 @@ pub(crate) async fn request<T>(credential: &Credential, message: T) -> Result<Re
     Ok(request)
 }
 
-async fn read_token_file(path: &Path) -> Result<String, Error> {
+pub(super) async fn read_token_file(path: &Path) -> Result<String, Error> {
     let token = tokio::fs::read(path).await.and_then(text_file::decode_token);
     token.map_err(|source| Error::TokenFile { path: path.to_owned(), source })
 }

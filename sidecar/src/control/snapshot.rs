@@ -26,10 +26,10 @@ use super::{
     upstream::{InvalidConfigItem, parse_cluster, parse_target},
 };
 use crate::{
-    policy::{Policy, Revocations},
+    policy::Policy,
     routes::Routes,
     target::Target,
-    tls::material::Roots,
+    tls::{material::Roots, revocations::Revocations},
     virtual_host::{VirtualHost, VirtualHosts},
 };
 
@@ -56,7 +56,8 @@ pub(crate) struct Snapshot {
     pub(crate) proxy: Option<Arc<v1::Proxy>>,
     /// `None` until the server has sent a policy. No connection is allowed before that.
     pub(crate) policy: Option<Arc<Policy>>,
-    /// Deleted pods, whose certificates the policy rejects.
+    /// The reason why the proxy admits no traffic until its next configuration.
+    pub(crate) withdrawal: Option<String>,
     pub(crate) revoked: Arc<Revocations>,
     /// Upstreams by the ID that the stream uses.
     pub(crate) targets: BTreeMap<String, Arc<Target>>,

@@ -51,6 +51,8 @@ pub(crate) struct State {
     pub(crate) listener_leaf: watch::Sender<Option<Leaf>>,
     /// The certificates for the saved state, by slot. A gateway shares them with its linked services.
     pub(crate) issued: watch::Sender<BTreeMap<String, Arc<SavedCertificate>>>,
+    /// Changes when the servers have accepted another ACL token. Shared with the linked services.
+    pub(crate) new_token: watch::Sender<()>,
     pub(crate) dns: Arc<DnsCache>,
     pub(crate) snapshot: watch::Sender<Arc<Snapshot>>,
     pub(crate) policy: watch::Sender<Option<Arc<Policy>>>,
@@ -132,6 +134,7 @@ impl State {
             post_quantum,
             listener_leaf: watch::Sender::default(),
             issued: watch::Sender::default(),
+            new_token: watch::Sender::default(),
             dns: Arc::default(),
             snapshot: watch::Sender::default(),
             policy: watch::Sender::default(),
@@ -180,6 +183,7 @@ impl State {
         if let Some(roots) = &snapshot.roots {
             self.certs.set_roots(Arc::clone(roots));
         }
+        self.certs.set_revocations(&snapshot.revoked);
         // Publish the policy last. Connections wait for it, and then need the proxy's settings.
         let policy = snapshot.policy.clone();
         self.snapshot.send_replace(Arc::new(snapshot));
@@ -230,6 +234,7 @@ impl State {
                 let policy = linked.policy.clone().with_revoked(Arc::clone(&now.revoked));
                 state.replace_snapshot(Snapshot {
                     roots: now.roots.clone(),
+                    revoked: Arc::clone(&now.revoked),
                     proxy: Some(Arc::clone(&linked.proxy)),
                     policy: Some(Arc::new(policy)),
                     ..Snapshot::default()
@@ -242,6 +247,7 @@ impl State {
     fn for_linked_service(&self, name: &str) -> Self {
         Self {
             issued: self.issued.clone(),
+            new_token: self.new_token.clone(),
             dns: Arc::clone(&self.dns),
             failures: Arc::clone(&self.failures),
             telemetry: Arc::clone(&self.telemetry),

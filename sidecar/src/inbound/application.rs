@@ -126,7 +126,7 @@ impl Application {
     ) -> Arc<HttpPool> {
         let port = port.filter(|port| *port != self.default_port(proxy));
         let address = self.visible_caller(proxy, caller.address.ip());
-        let identity = address.map(|_| (caller.id.clone(), caller.pod));
+        let identity = address.map(|_| (caller.id.clone(), caller.holder));
         self.pools.get(PoolKey { port, caller: address, identity })
     }
 

@@ -161,7 +161,10 @@ impl Inbound {
         loop {
             let distrusted = peer.wait_until_distrusted(self.state.certs.current().subscribe());
             if timeout(EXPIRY_CHECK_INTERVAL, distrusted).await.is_ok() {
-                return Outcome::because(Class::Revoked, "the peer's root CA was removed");
+                return Outcome::because(
+                    Class::Revoked,
+                    "the peer's certificate or root CA was revoked",
+                );
             }
             if peer.has_expired() {
                 requests.has_expired.store(true, Relaxed);
@@ -211,5 +214,5 @@ async fn is_streaming(session: &Session) -> bool {
 /// Checks that a client may send at least some requests. Without a policy, every client is denied.
 fn admit_requests(policy: Option<&Policy>, caller: &Caller) -> Result<(), Denied> {
     let source = caller.id.service_name().unwrap_or_default();
-    policy.map_or(Err(Denied::Intention), |policy| policy.admit_requests(source, caller.pod))
+    policy.map_or(Err(Denied::Intention), |policy| policy.admit_requests(source, caller.holder))
 }

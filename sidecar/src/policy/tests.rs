@@ -31,9 +31,9 @@ fn policy_with_permissions(patterns: &[(&str, bool)], otherwise_allow: bool) -> 
     v1::Intentions { list, ..<_>::default() }.into()
 }
 
-fn denial(policy: &Policy, pod: Option<PodId>, path: &str) -> Option<Denied> {
+fn denial(policy: &Policy, holder: Option<HolderId>, path: &str) -> Option<Denied> {
     let (request, ()) = Request::get(path).body(()).unwrap().into_parts();
-    policy.decide_request("Web", pod, &request, &Default::default()).err()
+    policy.decide_request("Web", holder, &request, &Default::default()).err()
 }
 
 #[test]
@@ -181,9 +181,9 @@ fn revoked_pod_may_not_send_requests() {
     let mut revoked = Revocations::default();
     revoked.apply(v1::Revocation { service: "web".into(), revoked: vec![7], reinstated: vec![] });
     let policy = policy_with_permissions(&[], true).with_revoked(Arc::new(revoked));
-    assert_eq!(denial(&policy, Some(PodId(7)), "/"), Some(Denied::PodGone));
-    assert_eq!(policy.admit_requests("web", Some(PodId(7))), Err(Denied::PodGone));
-    assert_eq!(denial(&policy, Some(PodId(8)), "/"), None);
+    assert_eq!(denial(&policy, Some(HolderId(7)), "/"), Some(Denied::PodGone));
+    assert_eq!(policy.admit_requests("web", Some(HolderId(7))), Err(Denied::PodGone));
+    assert_eq!(denial(&policy, Some(HolderId(8)), "/"), None);
 }
 
 #[test]

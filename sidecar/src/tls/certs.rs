@@ -25,6 +25,7 @@ use super::{
     Alpn,
     chain_cache::Role,
     material::{Leaf, LeafSummary, Roots},
+    revocations::{Revocations, SharedRevocations},
     verify::{ExactSpiffeIdVerifier, TrustDomainClientVerifier, verify_chain},
 };
 
@@ -38,6 +39,7 @@ pub(crate) struct Certs {
     /// Whether handshakes offer a post-quantum key exchange.
     post_quantum: bool,
     parts: Mutex<LeafAndRoots>,
+    revoked: SharedRevocations,
     current: watch::Sender<Option<Arc<Identity>>>,
 }
 
@@ -51,6 +53,7 @@ struct LeafAndRoots {
 pub(crate) struct Identity {
     leaf: Leaf,
     roots: Arc<Roots>,
+    pub(super) revoked: SharedRevocations,
     server: Arc<ServerConfig>,
     /// The TLS server configurations that select an ALPN protocol, in the order of [`Alpn::ALL`].
     alpn_servers: [Arc<ServerConfig>; Alpn::ALL.len()],
@@ -60,7 +63,12 @@ pub(crate) struct Identity {
 
 impl Certs {
     pub(crate) fn new(post_quantum: bool) -> Self {
-        Self { post_quantum, parts: Mutex::default(), current: watch::Sender::default() }
+        Self {
+            post_quantum,
+            parts: Mutex::default(),
+            revoked: <_>::default(),
+            current: watch::Sender::default(),
+        }
     }
 
     /// Returns the watch channel with the current certificate and TLS configurations. Its value is
@@ -81,6 +89,12 @@ impl Certs {
         });
     }
 
+    /// A change wakes the open connections, which then check their peers.
+    pub(crate) fn set_revocations(&self, revoked: &Arc<Revocations>) {
+        let is_changed = self.revoked.replace(revoked);
+        self.current.send_if_modified(|_| is_changed);
+    }
+
     /// Sets the trusted roots only if none are set yet. Used for the roots that arrive with a new
     /// certificate, which must not replace roots from the configuration stream.
     pub(crate) fn set_first_roots(&self, roots: Arc<Roots>) {
@@ -97,7 +111,12 @@ impl Certs {
             if current.as_ref().is_some_and(|identity| identity.has_leaf_and_roots(leaf, roots)) {
                 return false;
             }
-            let identity = Identity::new(leaf.clone(), Arc::clone(roots), self.post_quantum);
+            let identity = Identity::new(
+                leaf.clone(),
+                Arc::clone(roots),
+                self.revoked.clone(),
+                self.post_quantum,
+            );
             *current = Some(Arc::new(identity));
             true
         });
@@ -105,8 +124,11 @@ impl Certs {
 }
 
 impl Identity {
-    fn new(leaf: Leaf, roots: Arc<Roots>, post_quantum: bool) -> Self {
-        let verifier = Arc::new(TrustDomainClientVerifier { roots: Arc::clone(&roots) });
+    fn new(leaf: Leaf, roots: Arc<Roots>, revoked: SharedRevocations, post_quantum: bool) -> Self {
+        let verifier = Arc::new(TrustDomainClientVerifier {
+            roots: Arc::clone(&roots),
+            revoked: revoked.clone(),
+        });
         let mut server = ServerConfig::builder_with_provider(super::mesh_provider(post_quantum))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("the provider has suites for TLS 1.3")
@@ -123,20 +145,35 @@ impl Identity {
             server.alpn_protocols = vec![protocol.name().to_vec()];
             Arc::new(server)
         });
-        Self { leaf, roots, server: Arc::new(server), alpn_servers, clients: Mutex::default() }
+        Self {
+            leaf,
+            roots,
+            revoked,
+            server: Arc::new(server),
+            alpn_servers,
+            clients: Mutex::default(),
+        }
     }
 
     fn has_leaf_and_roots(&self, leaf: &Leaf, roots: &Arc<Roots>) -> bool {
         self.leaf.is_same_instance(leaf) && Arc::ptr_eq(&self.roots, roots)
     }
 
-    /// Returns whether this sidecar's own certificate is in the current trust domain and chains to
-    /// one of its roots. Otherwise no peer will accept the certificate.
+    /// Returns whether this sidecar's own certificate is in the current trust domain, chains to
+    /// one of its roots and is not revoked. Otherwise no peer will accept the certificate.
     pub(crate) fn is_trusted(&self) -> bool {
         let Some((leaf, intermediates)) = self.leaf.chain().split_first() else { return false };
         // The certificate of a linked service may be valid only for the server role.
         self.leaf().spiffe_id.trust_domain() == self.roots.trust_domain()
+            && !self.is_revoked()
             && verify_chain(&self.roots, leaf, intermediates, UnixTime::now(), Role::Server).is_ok()
+    }
+
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.leaf
+            .chain()
+            .split_first()
+            .is_some_and(|(leaf, rest)| self.revoked.check(leaf, rest, Role::Server).is_err())
     }
 
     /// Returns the roots that peers are verified with.
@@ -176,6 +213,7 @@ impl Identity {
     fn new_client(&self, expected: &SpiffeId) -> ClientConfig {
         let verifier = Arc::new(ExactSpiffeIdVerifier {
             roots: Arc::clone(&self.roots),
+            revoked: self.revoked.clone(),
             expected: expected.clone(),
         });
         let provider = Arc::clone(self.server.crypto_provider());

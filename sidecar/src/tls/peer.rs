@@ -6,12 +6,17 @@
 
 use std::sync::Arc;
 
-use lictor_api::pod::PodId;
+use lictor_api::holder::HolderId;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::sync::watch;
-use webpki::EndEntityCert;
 
-use super::{certs::Identity, chain_cache::Role, material::Roots, verify::verify_chain};
+use super::{
+    certs::Identity,
+    chain_cache::Role,
+    material::Roots,
+    revocations::{SharedRevocations, ids},
+    verify::verify_chain,
+};
 
 /// A peer's certificate chain, and the roots that it was last checked against.
 #[derive(Debug)]
@@ -20,6 +25,7 @@ pub(crate) struct Peer {
     role: Role,
     since: UnixTime,
     roots: Arc<Roots>,
+    revoked: SharedRevocations,
 }
 
 impl Peer {
@@ -30,20 +36,25 @@ impl Peer {
         identity: &Identity,
     ) -> Option<Self> {
         let roots = Arc::clone(identity.roots());
-        (!chain.is_empty()).then(|| Self { chain, role, since: UnixTime::now(), roots })
+        (!chain.is_empty()).then(|| Self {
+            chain,
+            role,
+            since: UnixTime::now(),
+            roots,
+            revoked: identity.revoked.clone(),
+        })
     }
 
-    /// Returns the pod that the certificate was issued for, or `None` outside Kubernetes.
-    pub(crate) fn pod(&self) -> Option<PodId> {
-        let certificate = EndEntityCert::try_from(self.chain.first()?).ok()?;
-        PodId::of_serial(certificate.serial())
+    /// Returns the pod or token that the certificate was issued for.
+    pub(crate) fn holder(&self) -> Option<HolderId> {
+        ids(self.chain.first()?)?.1
     }
 
     /// Returns whether the peer's certificate chain is valid at the current time. A TLS connection
     /// may be reused only if it is.
     pub(crate) fn is_valid(&mut self) -> bool {
         self.since = UnixTime::now();
-        self.has_valid_chain(&self.roots)
+        self.has_valid_chain(&self.roots) && !self.is_revoked()
     }
 
     /// Returns whether the peer's certificate chain is no longer valid. Unlike [`Self::is_valid`],
@@ -59,7 +70,7 @@ impl Peer {
         &self.chain
     }
 
-    /// Waits until the peer's chain is not trusted by the current roots in `identities`.
+    /// Waits until the peer's chain is revoked, or not trusted by the current roots in `identities`.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -86,7 +97,13 @@ impl Peer {
     pub(crate) fn is_trusted_by(&mut self, roots: Arc<Roots>) -> bool {
         let trusted = roots.contains_all_roots(&self.roots) || self.has_valid_chain(&roots);
         self.roots = roots;
-        trusted
+        trusted && !self.is_revoked()
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.chain
+            .split_first()
+            .is_some_and(|(leaf, rest)| self.revoked.check(leaf, rest, self.role).is_err())
     }
 
     fn has_valid_chain(&self, roots: &Roots) -> bool {

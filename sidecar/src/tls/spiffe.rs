@@ -14,6 +14,8 @@ pub(crate) enum VerifyError {
     Unreadable(String),
     #[error("the certificate does not chain to a root of the mesh: {0}")]
     Chain(String),
+    #[error("the certificate is revoked")]
+    Revoked,
     #[error("the certificate has {0} URI names, expected exactly one SPIFFE ID")]
     NotOneUri(usize),
     #[error("the certificate's name is {0}")]

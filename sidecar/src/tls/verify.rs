@@ -4,10 +4,6 @@
 //! rustls-webpki verifies the chain, and host names are ignored. A client accepts only the ID that
 //! the servers list for the endpoint. A server accepts any service of its trust domain, and leaves
 //! authorization to the policy.
-//!
-//! Revocation lists are not used, because leaves are short-lived. A peer is cut off sooner by an
-//! intention, the deletion of its pod ([`crate::policy`]), or the removal of its root
-//! ([`super::peer`]).
 
 use std::{iter, sync::Arc, time::Duration};
 
@@ -24,6 +20,7 @@ use webpki::{EndEntityCert, KeyUsage};
 use super::{
     chain_cache::Role,
     material::Roots,
+    revocations::SharedRevocations,
     spiffe::{VerifyError, spiffe_id, unreadable_certificate_error},
 };
 
@@ -68,6 +65,7 @@ fn not_after(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
 #[derive(Debug)]
 pub(crate) struct ExactSpiffeIdVerifier {
     pub(crate) roots: Arc<Roots>,
+    pub(super) revoked: SharedRevocations,
     pub(crate) expected: SpiffeId,
 }
 
@@ -75,6 +73,7 @@ pub(crate) struct ExactSpiffeIdVerifier {
 #[derive(Debug)]
 pub(crate) struct TrustDomainClientVerifier {
     pub(crate) roots: Arc<Roots>,
+    pub(super) revoked: SharedRevocations,
 }
 
 impl ServerCertVerifier for ExactSpiffeIdVerifier {
@@ -87,6 +86,7 @@ impl ServerCertVerifier for ExactSpiffeIdVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         verify_chain(&self.roots, end_entity, intermediates, now, Role::Server)?;
+        self.revoked.check(end_entity, intermediates, Role::Server)?;
         let actual = spiffe_id(end_entity)?;
         if actual != self.expected {
             let (actual, expected) = (Box::new(actual), Box::new(self.expected.clone()));
@@ -110,6 +110,7 @@ impl ClientCertVerifier for TrustDomainClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         verify_chain(&self.roots, end_entity, intermediates, now, Role::Client)?;
+        self.revoked.check(end_entity, intermediates, Role::Client)?;
         let actual = spiffe_id(end_entity)?;
         let expected = self.roots.trust_domain();
         if actual.trust_domain() != expected || actual.service_name().is_none() {

@@ -29,7 +29,7 @@ const DELTA_PATH: &str =
     "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 /// Selects a proxy that is registered on another node than the server.
 const NODE_KEY: &str = "x-lictor-node-bin";
-const SECRETS: [&str; 2] = ["certificate", "roots"];
+const SECRETS: [&str; 3] = ["certificate", "roots", "upstream-roots"];
 
 /// The type URL and the name of a resource.
 type Key = (String, String);

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     net::Ipv4Addr,
-    path::Path,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -36,7 +36,7 @@ pub(super) struct Deployment {
     pub(super) applications: BTreeMap<Instance, Application>,
     pub(super) port_holder: Option<Application>,
     /// The request that creates each proxy's token.
-    tokens: BTreeMap<Part, Value>,
+    pub(super) tokens: BTreeMap<Part, Value>,
     written_entries: Vec<Value>,
     wan: Wan,
     hosts: BTreeMap<Node, Host>,
@@ -88,8 +88,8 @@ impl Deployment {
     fn create_tokens(&mut self, model: &Model) {
         let sidecars = Instance::all().filter(|it| !it.is_external()).map(Part::Sidecar);
         let proxies = sidecars.chain(Part::gateways()).chain(Caller::ALL.map(Part::Caller));
-        for (number, part) in proxies.enumerate() {
-            let token = create_token(self.server(model, Dc::Dc1), number, &Registration::of(part));
+        for part in proxies {
+            let token = create_token(self.server(model, Dc::Dc1), &Registration::of(part));
             self.tokens.insert(part, token);
         }
         wait_for("replicated tokens", || {
@@ -208,15 +208,8 @@ impl Deployment {
             (Fault::Killed, _) => self.for_each_process(part, Self::kill_process),
             (Fault::Paused, _) => self.signal(part, Signal::SIGSTOP),
             (Fault::Hung, _) => self.set_hung(part, true),
-            (Fault::TokenDeleted, _) => {
-                let path =
-                    format!("/v1/acl/token/{}", self.tokens[&part]["AccessorID"].as_str().unwrap());
-                send_until_accepted(
-                    self.server(model, Dc::Dc1),
-                    &Method::DELETE,
-                    &path,
-                    &Value::Null,
-                );
+            (Fault::TokenDeleted | Fault::TokenRevoked, _) => {
+                self.delete_token(model, &self.tokens[&part], fault == Fault::TokenRevoked)
             }
             (Fault::CutOff, Some(node)) => {
                 net::isolate(self.machine(node), self.machine(Node::Callers(node.dc()))).unwrap();
@@ -230,12 +223,35 @@ impl Deployment {
             (Fault::Killed, _) => self.for_each_process(part, Self::start_process),
             (Fault::Paused, _) => self.signal(part, Signal::SIGCONT),
             (Fault::Hung, _) => self.set_hung(part, false),
-            (Fault::TokenDeleted, _) => {
+            (Fault::TokenDeleted | Fault::TokenRevoked, _) => {
                 put(self.server(model, Dc::Dc1), "/v1/acl/token", &self.tokens[&part])
             }
             (Fault::CutOff, Some(node)) => net::reconnect(self.machine(node)),
             (Fault::CutOff, None) => self.wan.set_dropped(&self.wan_users(part), false),
         }
+    }
+
+    pub(super) fn delete_token(&self, model: &Model, token: &Value, revokes: bool) {
+        let (server, accessor) =
+            (self.server(model, Dc::Dc1), token["AccessorID"].as_str().unwrap());
+        if revokes {
+            put(server, "/v1/connect/ca/revocations", &json!({"AccessorID": accessor}));
+        }
+        send_until_accepted(
+            server,
+            &Method::DELETE,
+            &format!("/v1/acl/token/{accessor}"),
+            &Value::Null,
+        );
+    }
+
+    pub(super) fn write_token_file(&self, part: Part) -> PathBuf {
+        let path = self
+            .machine(part.node().unwrap())
+            .dir()
+            .join(format!("{}.token", Registration::of(part).id));
+        fs::write(&path, self.tokens[&part]["SecretID"].as_str().unwrap()).unwrap();
+        path
     }
 
     fn set_hung(&self, part: Part, is_hung: bool) {
@@ -264,8 +280,7 @@ impl Deployment {
             }
             _ => {
                 let registration = Registration::of(part);
-                let command =
-                    registration.command(self.tokens[&part]["SecretID"].as_str().unwrap());
+                let command = registration.command(&self.write_token_file(part));
                 self.host_of(part).spawn(&registration.id, &command);
             }
         }
@@ -305,8 +320,8 @@ pub(super) fn put(machine: &Machine, path: &str, body: &Value) {
     send_until_accepted(machine, &Method::PUT, path, body);
 }
 
-fn create_token(server: &Machine, number: usize, proxy: &Registration) -> Value {
-    let name = format!("proxy-{number}");
+pub(super) fn create_token(server: &Machine, proxy: &Registration) -> Value {
+    let name = format!("proxy-{}", rand::random::<u64>());
     put(server, "/v1/acl/policy", &json!({"Name": name, "Rules": proxy.acl_rules()}));
     let request = json!({"Policies": [{"Name": name}]});
     let token = wait_for("a new token", || federation::put(server, "/v1/acl/token", &request));

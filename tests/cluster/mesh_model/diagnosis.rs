@@ -248,6 +248,7 @@ fn required_findings(model: &Model, dc: Dc) -> Vec<(Verdict, String)> {
             (Part::Wan, _) => (Verdict::Warning, dc.other().name().to_owned()),
             (Part::Agent(_) | Part::Machine(_), _) => (Verdict::Broken, "gossip".to_owned()),
             (_, Fault::Killed) => (Verdict::Warning, "critical".to_owned()),
+            _ if model.is_revoked(*part) => (Verdict::Warning, "critical".to_owned()),
             _ => (Verdict::Unknown, format!("of {} on", Registration::of(*part).service)),
         });
     }

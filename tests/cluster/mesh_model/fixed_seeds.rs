@@ -9,7 +9,7 @@ use super::{
 };
 
 /// An odd seed runs under the strict profile.
-pub(super) const FIXED_SEEDS: [u64; 2] = [99736, 32433];
+pub(super) const FIXED_SEEDS: [u64; 2] = [148_370, 34_803];
 pub(super) const OPERATIONS_PER_SEED: usize = 16;
 
 const TCP_APPLICATION: Part = Part::Application(Instance(Service::Db, Dc::Dc1, 1));
@@ -31,7 +31,7 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny for `feed` must hold until the end.
-pub(super) const ROUTINE_WORK: [Operation; 20] = [
+pub(super) const ROUTINE_WORK: [Operation; 26] = [
     SetIntention(Source::Any, Service::Api, None),
     SetDefaultPolicy(DefaultPolicy::DenyOnClients),
     SetDefaultPolicy(DefaultPolicy::Allow),
@@ -41,6 +41,10 @@ pub(super) const ROUTINE_WORK: [Operation; 20] = [
     SetIntention(Source::ProdNamespace, Service::Db, None),
     SetIntention(Source::Caller(Caller::Web), Service::Feed, Some(Access::Deny)),
     SetStrict(true),
+    RotateToken(SIDECAR, false),
+    RotateToken(Part::Caller(Caller::Web), false),
+    RotateToken(Part::Caller(Caller::Jobs), true),
+    RotateToken(Part::TerminatingGateway(Dc::Dc2, 1), true),
     MoveLegacy,
     RenewCertificate,
     Drain(Part::Caller(Caller::ApiGateway)),
@@ -51,6 +55,8 @@ pub(super) const ROUTINE_WORK: [Operation; 20] = [
     RestartWithoutServers(Part::Caller(Caller::EnvoyShop)),
     RestoreSecondary,
     Intrude,
+    Break(SIDECAR, Fault::TokenDeleted),
+    Repair(SIDECAR),
     SetStrict(false),
 ];
 
@@ -111,7 +117,7 @@ fn includes(seed: u64, combinations: &[Combination]) -> bool {
 #[test]
 fn fixed_seeds_include_the_main_combinations() {
     let first_from = |at: usize| {
-        (FIXED_SEEDS[at]..).take(100_000).find(|seed| includes(*seed, COMBINATIONS[at]))
+        (FIXED_SEEDS[at]..).step_by(2).take(100_000).find(|seed| includes(*seed, COMBINATIONS[at]))
     };
     assert_eq!([0, 1].map(first_from), FIXED_SEEDS.map(Some), "use the seeds on the left");
 }

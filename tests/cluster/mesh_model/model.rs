@@ -30,8 +30,10 @@ values! {
         CutOff,
         /// An application accepts new calls, but does not respond.
         Hung,
-        /// A sidecar keeps serving without updates.
+        /// A sidecar keeps serving without updates, except under the strict profile.
         TokenDeleted,
+        /// The token is revoked by hand, and then deleted.
+        TokenRevoked,
     }
 }
 
@@ -68,6 +70,7 @@ pub(super) struct Model {
     /// Whether the host names of [`Service::Legacy`] have their second address.
     pub(super) is_legacy_moved: bool,
     pub(super) is_strict: bool,
+    pub(super) revocations: usize,
     pub(super) wan_round_trip_ms: u16,
     /// Root rotations since the last state without a fault.
     pub(super) missed_rotations: u8,
@@ -114,6 +117,7 @@ impl Model {
             is_certificate_expired: false,
             is_legacy_moved: false,
             is_strict: false,
+            revocations: 0,
             wan_round_trip_ms: 0,
             missed_rotations: 0,
         }
@@ -142,7 +146,14 @@ impl Model {
     pub(super) fn is_passing(&self, part: Part) -> bool {
         let is_lost =
             |node| self.has_fault(Part::Agent(node)) || self.has_fault(Part::Machine(node));
-        self.faults.get(&part) != Some(&Fault::Killed) && !part.node().is_some_and(is_lost)
+        self.faults.get(&part) != Some(&Fault::Killed)
+            && !self.is_revoked(part)
+            && !part.node().is_some_and(is_lost)
+    }
+
+    pub(super) fn is_revoked(&self, part: Part) -> bool {
+        let fault = self.faults.get(&part);
+        fault == Some(&Fault::TokenRevoked) || self.is_strict && fault == Some(&Fault::TokenDeleted)
     }
 
     pub(super) fn is_healthy(&self, instance: Instance) -> bool {
@@ -181,7 +192,7 @@ impl Model {
             && sources.chain([Source::ProdNamespace, Source::Any]).any(|source| {
                 let [had, has] = [before, self]
                     .map(|it| it.access(source, instance.0, instance.dc()) != Access::Deny);
-                had != has && (had || counts_gains)
+                had != has && (had || counts_gains) || has && self.revocations != before.revocations
             })
     }
 
@@ -198,7 +209,9 @@ impl Model {
 
     /// Returns whether an open stream has lost its permission. Health and routes do not end it.
     pub(super) fn revokes_stream(&self, flow: Flow, instance: Instance) -> bool {
-        !self.allows(flow, instance.dc()) || !self.is_in_mesh(instance)
+        !self.allows(flow, instance.dc())
+            || !self.is_in_mesh(instance)
+            || self.is_revoked(Part::Sidecar(instance))
     }
 
     /// Returns the hops from `caller` to `instance`. A call needs one part of each hop.

@@ -65,6 +65,8 @@ pub(super) enum Operation {
     SetStrict(bool),
     /// Another team tries to take over `db`, and under the strict profile the mesh gateways.
     Intrude,
+    /// Writes a new token into a proxy's file. With `true`, the old one is then revoked.
+    RotateToken(Part, bool),
 }
 
 type Generator = fn(&mut StdRng, &Model) -> Option<Operation>;
@@ -102,6 +104,8 @@ const GENERATORS: &[(u32, Generator)] = &[
     (2, |rng, _| Some(Break(one_of(rng, [Part::ProxyWan, Part::Wan]), Fault::CutOff))),
     (2, |rng, model| Some(Break(Part::Application(instance(rng, model)?), Fault::Hung))),
     (2, |rng, model| Some(Break(Part::Sidecar(instance(rng, model)?), Fault::TokenDeleted))),
+    (1, |rng, model| Some(Break(Part::Sidecar(instance(rng, model)?), Fault::TokenRevoked))),
+    (4, |rng, model| Some(RotateToken(process(rng, model)?, rng.random()))),
     (2, |rng, _| Some(TakePort(service(rng)))),
     (5, |_, _| Some(FreePort)),
     (1, |rng, _| Some(SetDefaultPolicy(one_of(rng, DEFAULT_POLICIES)))),
@@ -151,6 +155,7 @@ impl Operation {
             RotateRoot
                 | Rebuild
                 | Intrude
+                | RotateToken(..)
                 | RestoreSecondary
                 | Drain(_)
                 | RenewCertificate
@@ -206,24 +211,34 @@ impl Operation {
             SetStrict(it) if model.faults.is_empty() => model.is_strict = it,
             Intrude if model.faults.is_empty() => {}
             DelayWan(millis) => model.wan_round_trip_ms = millis,
-            Break(it, fault) if can_break(model, it, fault) => _ = model.faults.insert(it, fault),
+            Break(it, fault) if can_break(model, it, fault) => {
+                model.faults.insert(it, fault);
+                model.revocations += usize::from(model.is_revoked(it));
+            }
+            RotateToken(it, revokes)
+                if model.faults.is_empty()
+                    && it.is_proxy()
+                    && !it.is_envoy()
+                    && can_disturb(model, it) =>
+            {
+                model.revocations += usize::from(revokes);
+            }
             // The token would not reach the secondary.
             Repair(it)
-                if model.faults.get(&it) == Some(&Fault::TokenDeleted)
-                    && model.has_fault(Part::Wan) =>
+                if matches!(
+                    model.faults.get(&it),
+                    Some(Fault::TokenDeleted | Fault::TokenRevoked)
+                ) && model.has_fault(Part::Wan) =>
             {
                 return None;
             }
             Repair(it) => _ = model.faults.remove(&it),
             Restart(it) if it.node().is_some() && can_disturb(model, it) => {}
-            RestartWithoutServers(
-                it @ (Part::Sidecar(_)
-                | Part::MeshGateway(..)
-                | Part::TerminatingGateway(..)
-                | Part::Caller(_)),
-            ) if model.faults.is_empty()
-                && can_disturb(model, it)
-                && Registration::of(it).public_port().is_some() => {}
+            RestartWithoutServers(it)
+                if it.is_proxy()
+                    && model.faults.is_empty()
+                    && can_disturb(model, it)
+                    && Registration::of(it).public_port().is_some() => {}
             UpgradeAgent(it) if can_disturb(model, Part::Agent(it)) => {}
             _ => return None,
         }
@@ -254,6 +269,7 @@ impl Operation {
             Rebuild => operator::restore_and_rebuild(mesh, after),
             SetStrict(_) => teams::set_profile(mesh, after),
             Intrude => teams::intrude(mesh, after),
+            RotateToken(part, revokes) => teams::rotate_token(mesh, after, part, revokes),
             DelayWan(_) => mesh.delay_wan(after),
             Break(part, fault) => mesh.inject(before, part, fault),
             Repair(part) => mesh.repair(before, part, before.faults[&part]),
@@ -276,7 +292,7 @@ impl Operation {
             SetLegacyLinked(_) => {
                 Dc::ALL.map(|dc| (Part::TerminatingGateway(dc, 1), Fault::Killed)).into()
             }
-            Restart(part) | Drain(part) => vec![(part, Fault::Killed)],
+            Restart(part) | Drain(part) | RotateToken(part, true) => vec![(part, Fault::Killed)],
             RestartWithoutServers(part) => {
                 vec![(part, Fault::Killed), reconnect(part.node().unwrap().dc())]
             }
@@ -288,7 +304,7 @@ impl Operation {
                 .filter(|it| it.dc() == Dc::Dc2)
                 .map(|it| (Part::Machine(it), Fault::Killed))
                 .collect(),
-            Break(_, Fault::TokenDeleted) => Vec::new(),
+            Break(_, Fault::TokenDeleted) if !before.is_strict => Vec::new(),
             Break(part, fault) => vec![(part, fault)],
             Repair(part) => vec![(part, before.faults[&part])],
             _ => Vec::new(),
@@ -316,8 +332,10 @@ fn can_break(model: &Model, part: Part, fault: Fault) -> bool {
         // The model has no notion of a caller with outdated routes, so callers only restart.
         _ if matches!(part.node(), Some(Node::Callers(_))) => false,
         Part::Application(_) => matches!(fault, Fault::Killed | Fault::Hung),
-        Part::Sidecar(_) if fault == Fault::TokenDeleted => !model.has_fault(Part::Wan),
-        _ if matches!(fault, Fault::Hung | Fault::TokenDeleted) => false,
+        Part::Sidecar(_) if matches!(fault, Fault::TokenDeleted | Fault::TokenRevoked) => {
+            !model.has_fault(Part::Wan)
+        }
+        _ if matches!(fault, Fault::Hung | Fault::TokenDeleted | Fault::TokenRevoked) => false,
         Part::Machine(_) => true,
         Part::ProxyWan | Part::Wan => fault == Fault::CutOff,
         _ => fault != Fault::CutOff,

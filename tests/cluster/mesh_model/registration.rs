@@ -1,6 +1,6 @@
 //! The service definition and the command of each process.
 
-use std::net::Ipv4Addr;
+use std::{net::Ipv4Addr, path::Path};
 
 use harness::tools;
 use serde_json::{Value, json};
@@ -97,16 +97,14 @@ impl Registration {
     }
 
     /// Returns the shell command of a proxy.
-    pub(super) fn command(&self, token: &str) -> String {
-        let flags = format!("-token={token} -proxy-id={}", self.id);
-        let is_envoy = self.part == Part::Caller(Caller::EnvoyShop)
-            || matches!(self.part, Part::Sidecar(instance) if instance.has_envoy());
+    pub(super) fn command(&self, token_file: &Path) -> String {
+        let flags = format!("-token-file='{}' -proxy-id={}", token_file.display(), self.id);
         match self.gateway {
             Some(kind) => format!(
                 "consul connect proxy {flags} -gateway={kind} -admin-bind={}",
                 self.admin_address()
             ),
-            None if is_envoy => format!(
+            None if self.part.is_envoy() => format!(
                 "consul connect envoy {flags} -envoy-binary='{}' -admin-bind={} \
                  -- --concurrency 1 --drain-strategy immediate --drain-time-s {}",
                 tools::envoy().display(),

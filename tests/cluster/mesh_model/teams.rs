@@ -1,11 +1,12 @@
-//! Switches the security profile, and makes the requests of another team.
+//! Switches the security profile, rotates tokens, and makes the requests of another team.
 
 use serde_json::{Value, json};
 
 use super::{
-    deployment::{Deployment, put},
+    deployment::{Deployment, create_token, put},
     model::Model,
-    topology::{Dc, Node},
+    registration::Registration,
+    topology::{Dc, Node, Part},
 };
 use crate::federation::{self, get, wait_for};
 
@@ -49,5 +50,26 @@ pub(super) fn intrude(mesh: &Deployment, model: &Model) {
                 "{command}: {output:?}"
             );
         }
+    }
+}
+
+pub(super) fn rotate_token(mesh: &mut Deployment, model: &Model, part: Part, revokes: bool) {
+    let new = create_token(mesh.server(model, Dc::Dc1), &Registration::of(part));
+    let old = mesh.tokens.insert(part, new.clone()).unwrap();
+    mesh.write_token_file(part);
+    let server = mesh.server(model, part.node().unwrap().dc());
+    for (token, count) in [(&new, 1), (&old, 0)] {
+        wait_for("the proxy to use only the new token", || {
+            let found = get(
+                server,
+                &format!("/v1/internal/token-proxies/{}", token["AccessorID"].as_str().unwrap()),
+            )?;
+            let is_done = found["Proxies"].as_array().unwrap().len() == count
+                && found["HasCertificates"] == true;
+            if is_done { Ok(()) } else { Err(found.to_string()) }
+        });
+    }
+    if revokes {
+        mesh.delete_token(model, &old, true);
     }
 }

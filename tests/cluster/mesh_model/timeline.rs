@@ -60,9 +60,14 @@ impl Timeline {
         let mut end = now;
         for Period { value: (part, fault), from, until } in &mut self.disturbances {
             let until = *until.get_or_insert(match (*part, *fault) {
-                (_, Fault::Paused | Fault::CutOff | Fault::Hung | Fault::TokenDeleted) => {
-                    now.max(*from + SILENT_FAULT_EFFECT)
-                }
+                (
+                    _,
+                    Fault::Paused
+                    | Fault::CutOff
+                    | Fault::Hung
+                    | Fault::TokenDeleted
+                    | Fault::TokenRevoked,
+                ) => now.max(*from + SILENT_FAULT_EFFECT),
                 (Part::Agent(_) | Part::Machine(_), Fault::Killed) => now + KILLED_AGENT_EFFECT,
                 (_, Fault::Killed) => now,
             });

@@ -216,6 +216,21 @@ impl Part {
         Dc::ALL.into_iter().flat_map(|dc| [dc.mesh_gateways(), dc.terminating_gateways()]).flatten()
     }
 
+    pub(super) fn is_proxy(self) -> bool {
+        matches!(
+            self,
+            Self::Sidecar(_)
+                | Self::MeshGateway(..)
+                | Self::TerminatingGateway(..)
+                | Self::Caller(_)
+        )
+    }
+
+    pub(super) fn is_envoy(self) -> bool {
+        self == Self::Caller(Caller::EnvoyShop)
+            || matches!(self, Self::Sidecar(it) if it.has_envoy())
+    }
+
     pub(super) fn node(self) -> Option<Node> {
         match self {
             Self::Application(instance) | Self::Sidecar(instance) => Some(instance.node()),

@@ -18,7 +18,7 @@ pub enum Class {
     /// deleted, or the mesh forbids destinations outside the mesh.
     Denied,
     /// An open connection was reset because an intention changed, the client's pod was deleted, or
-    /// the peer's root was removed.
+    /// the peer's certificate or root was revoked.
     Revoked,
     /// No data moved in either direction for the idle timeout.
     IdleTimeout,

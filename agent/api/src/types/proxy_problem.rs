@@ -44,6 +44,8 @@ pub enum ProblemVerdict {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProxyProblemCode {
+    /// The token is revoked, or has lost its permission.
+    AccessWithdrawn,
     /// The listener is invalid, or its port cannot be opened.
     ListenerClosed,
     /// The certificate has expired, or no version of it could be loaded.
@@ -86,6 +88,11 @@ impl ProxyProblem {
         const CHECK_APPLICATION: &str = "check whether the called application hangs, unless these \
                                          calls are long polls, idle consumers or uploads";
         let (verdict, effect, fix) = match code {
+            Code::AccessWithdrawn => (
+                Broken,
+                "has lost its access, so it closes its ports",
+                "write a valid token into its token file, or restart it with one",
+            ),
             Code::ListenerClosed => {
                 (Broken, "does not listen", "free the port, or correct the listener")
             }
@@ -147,6 +154,7 @@ impl ProxyProblem {
 impl From<Code> for ProxyProblemCode {
     fn from(code: Code) -> Self {
         match code {
+            Code::AccessWithdrawn => Self::AccessWithdrawn,
             Code::ListenerClosed => Self::ListenerClosed,
             Code::CertificateUnusable => Self::CertificateUnusable,
             Code::IdentityUnusable => Self::IdentityUnusable,

@@ -77,6 +77,8 @@ rules! {
         "keep the stored extension in the entry, or use a token that may write the service's intentions";
     ReservedSuffix = "reserved-suffix", Strict,
         "give the token a service rule with this exact name, or use another name";
+    TokenRevocation = "token-revocation", Strict,
+        "give the proxy a valid token";
     WildcardLinks = "wildcard-links", Strict,
         "name the service in the terminating-gateway entry, or use another address";
 }
@@ -112,7 +114,7 @@ pub struct SecurityReport {
     pub is_truncated: bool,
 }
 
-/// A server whose configuration does not fit the profile in effect.
+/// A server whose configuration does not fit the profile in effect, or a problem with revocations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServerProblem {

@@ -85,6 +85,7 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
     pods::bypass_denials(facts, &mut findings);
     proxies::doubt_denials(facts, &mut findings);
     findings.extend(traffic::traffic_findings(facts));
+    proxies::qualify_advice(facts, &mut findings);
     // These steps only repeat the configuration, which must not look like a working path.
     let doubts_proxy =
         findings.iter().any(|it| it.subject == PROXY && it.verdict > Verdict::Warning);

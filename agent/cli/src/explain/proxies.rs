@@ -38,6 +38,18 @@ pub(super) fn doubt_denials(facts: &ExplainFacts, findings: &mut [Finding]) {
     }
 }
 
+/// A proxy without access has closed ports and denied calls, so other steps take it for stopped.
+pub(super) fn qualify_advice(facts: &ExplainFacts, findings: &mut [Finding]) {
+    let mut withdrawn = problems(facts).filter(|it| it.code == ProxyProblemCode::AccessWithdrawn);
+    if withdrawn.any(|it| facts.is_source(&it.service) || receives_calls(facts, &it.service)) {
+        for finding in
+            findings.iter_mut().filter(|it| it.subject != proxies::PROXY && !it.mend.is_empty())
+        {
+            finding.mend.insert_str(0, "if this remains with a valid token: ");
+        }
+    }
+}
+
 fn problems(facts: &ExplainFacts) -> impl Iterator<Item = &ProxyProblem> {
     visible(&facts.traffic).into_iter().flat_map(|summary| &summary.problems)
 }

@@ -16,7 +16,10 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use lictor_config::{RuntimeConfig, runtime::DownPolicy};
-use lictor_core::state::{State, Topic, WatchSet, acl::SecretHash};
+use lictor_core::state::{
+    State, Topic, WatchSet,
+    acl::{SecretHash, StoredToken},
+};
 use lictor_runtime::Tasks;
 use lictor_store::Store;
 use tokio::{
@@ -82,6 +85,7 @@ impl Cache {
 
 struct CachedToken {
     known: Result<ResolvedToken, AclError>,
+    stored: Option<Arc<StoredToken>>,
     /// The token with its roles and policies, for client agents.
     encoded: Bytes,
     /// The index of the primary's ACL data at the lookup.
@@ -136,6 +140,10 @@ impl GlobalTokens {
 
     pub(super) fn cached(&self, hash: &SecretHash) -> Option<Result<ResolvedToken, AclError>> {
         self.read_cached(hash, |token| token.known.clone())
+    }
+
+    pub(super) fn cached_token(&self, hash: &SecretHash) -> Option<Arc<StoredToken>> {
+        self.read_cached(hash, |token| token.stored.clone())?
     }
 
     pub(super) fn cached_encoding(&self, hash: &SecretHash) -> Option<Bytes> {
@@ -204,7 +212,13 @@ impl GlobalTokens {
                 let state = State::from_snapshot(&encoded).ok()?;
                 let (known, index) =
                     (self.compiler.compile(&state, hash), state.topic_index(&Topic::Acl));
-                Some(CachedToken { known, encoded, index, used_at: Instant::now() })
+                Some(CachedToken {
+                    known,
+                    stored: super::stored(&state, hash),
+                    encoded,
+                    index,
+                    used_at: Instant::now(),
+                })
             }
             None => None,
         };

@@ -43,7 +43,7 @@ pub enum CaCommand {
         #[serde(default)]
         now: u64,
     },
-    /// Remove expired CA roots and expired revocations of pod certificates. A root or revocation
+    /// Remove expired CA roots and expired revocations of certificates. A root or revocation
     /// that has no expiry time yet is given one, counted from `now`.
     Prune {
         /// The current time in Unix seconds.
@@ -150,8 +150,8 @@ pub(super) fn apply(
     if let CaCommand::Follow(followed) = command {
         return Response::Applied(follow(state, change, followed));
     }
-    let Some(old) = &state.ca else { return Response::Rejected(Rejection::NoAuthority) };
-    let mut ca = (**old).clone();
+    let Some(old) = state.ca.clone() else { return Response::Rejected(Rejection::NoAuthority) };
+    let mut ca = (*old).clone();
     let response = match command {
         CaCommand::Initialize { .. } | CaCommand::Recover(_) | CaCommand::Follow(_) => {
             Response::Applied(false)
@@ -185,7 +185,8 @@ pub(super) fn apply(
         }
         CaCommand::Prune { now } => {
             let pods = state.catalog.prune_pod_revocations(now, ca.latest_leaf_expiry(now));
-            Response::Applied(prune_roots(&mut ca, now) || pods)
+            let holders = super::holder::prune(state, change, now, ca.latest_leaf_expiry(now));
+            Response::Applied(prune_roots(&mut ca, now) || pods || holders)
         }
         CaCommand::ReplaceKey { root, signing_key } => {
             let is_active = ca.active_root().is_some_and(|active| active.id == root);

@@ -8,8 +8,8 @@ use lictor_api::types::{
 };
 
 use super::{
-    AclCommand, ClaimCommand, Command, ConfigEntryCommand, IntentionCommand, KvCommand, Operation,
-    PreparedQueryCommand, RestoreCommand, SessionCommand,
+    AclCommand, ClaimCommand, Command, ConfigEntryCommand, HolderCommand, IntentionCommand,
+    KvCommand, Operation, PreparedQueryCommand, RestoreCommand, SessionCommand,
     txn::{CatalogVerb, KvVerb},
 };
 use crate::state::State;
@@ -65,6 +65,9 @@ impl Command {
                 Removes
             }
             Self::Session(command) if !matches!(**command, SessionCommand::Create(_)) => Removes,
+            Self::Holder(command) if matches!(**command, HolderCommand::DeleteTokens { .. }) => {
+                Removes
+            }
             Self::Transaction(operations) => {
                 let effects = operations
                     .iter()
@@ -76,6 +79,7 @@ impl Command {
             Self::Register(request) if is_registered(request, state) => Updates,
             Self::Kv(KvCommand::Unlock { .. })
             | Self::Ca(_)
+            | Self::Holder(_)
             | Self::Autopilot(_)
             | Self::Cluster(_)
             | Self::SetSecurityProfile(_)

@@ -28,10 +28,10 @@ use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
         CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, CONSUL_ORIGIN_LEVEL, GATEWAY_API_LEVEL,
-        LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL,
-        QUALIFIED_NAMES_LEVEL, REBUILD_LEVEL, REPLICATION_LEVEL, SECONDARY_RESTORE_LEVEL,
-        SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL,
-        WRITTEN_FORM_LEVEL,
+        HOLDERS_LEVEL, LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL,
+        PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL, REBUILD_LEVEL, REPLICATION_LEVEL,
+        SECONDARY_RESTORE_LEVEL, SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL,
+        VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
         Cluster, GatewayRecords, ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes,
@@ -102,6 +102,9 @@ pub fn feature_level(saved: &State) -> u32 {
     let level = saved.cluster.feature_level.min(config_entries_level(saved));
     if saved.cluster.security.is_strict() {
         return SECURITY_PROFILE_LEVEL;
+    }
+    if !saved.holders.revoked().by_service.is_empty() {
+        return HOLDERS_LEVEL;
     }
     if saved.gateway_records.has_clients() {
         return lictor_api::types::gateway_api::CLIENTS_LEVEL;
@@ -251,6 +254,7 @@ fn commit_restore(
         index_floor: index,
         staging: None,
         cluster: state.cluster.clone(),
+        holders: state.holders.clone(),
         ..saved.clone()
     };
     inherit_restrictions(&mut state.cluster, &saved.cluster);
@@ -265,6 +269,7 @@ fn commit_restore(
             }
         }
     }
+    super::holder::restore(state, change, &saved.holders);
     state.refresh_virtual_addresses(change);
     change.link_inputs.affects_all = true;
     state.update_links(change);

@@ -84,6 +84,12 @@ impl Acl {
         tokens
     }
 
+    pub(crate) fn tokens_missing_from(&self, newer: &Self) -> Vec<Arc<StoredToken>> {
+        let missing = super::changed_keys(&self.tokens, &newer.tokens)
+            .filter(|it| !newer.tokens.contains_key(it));
+        missing.filter_map(|it| self.tokens.get(&it).cloned()).collect()
+    }
+
     /// Returns the accessor IDs of the tokens that have expired at `now`, in Unix seconds.
     pub fn expired(&self, now: u64) -> Vec<String> {
         let expired = self.expiries.iter().take_while(|(end, _)| *end <= now);

@@ -118,7 +118,7 @@ impl CertificateAuthority {
 
     /// Returns the latest expiry of any leaf certificate issued before `now`. Both are Unix
     /// seconds.
-    pub(crate) fn latest_leaf_expiry(&self, now: u64) -> u64 {
+    pub fn latest_leaf_expiry(&self, now: u64) -> u64 {
         now.saturating_add(self.max_leaf_lifetime_secs())
     }
 

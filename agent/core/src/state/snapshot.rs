@@ -50,6 +50,7 @@ use super::{
     acl::StoredToken,
     catalog::{ModificationIndexes, fold, revoked::RevokedPods, virtual_address::VirtualAddress},
     gateway_record::SnapshotRow,
+    holders::{HolderRow, Holders},
     kv::LockDelay,
     observed_calls::ObservedCallsRecord,
     service_route::RouteRecord,
@@ -159,6 +160,9 @@ struct SnapshotBody {
     /// Omitted if empty, like `service_routes`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     gateway_records: Vec<SnapshotRow>,
+    /// Omitted if empty, like `service_routes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    holders: Vec<Arc<HolderRow>>,
 }
 
 impl State {
@@ -218,6 +222,7 @@ impl State {
             observed_calls: self.observed_calls.to_record(),
             replication: Some(self.replication.clone()).filter(|it| **it != Replication::default()),
             gateway_records: self.gateway_records.to_rows(),
+            holders: self.holders.rows().values().cloned().collect(),
         }
     }
 
@@ -426,6 +431,7 @@ impl SnapshotBody {
             claims: Claims::from_records(self.claims, self.claims_index),
             service_routes: ServiceRoutes::from_records(self.service_routes),
             gateway_records: GatewayRecords::from_rows(self.gateway_records),
+            holders: Holders::from_rows(self.holders),
             observed_calls: self.observed_calls.map(ObservedCalls::from_record).unwrap_or_default(),
             replication: self.replication.unwrap_or_default(),
             cluster: self.cluster,

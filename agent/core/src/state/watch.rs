@@ -79,6 +79,10 @@ pub enum Topic {
     Revoked,
     /// The terminated pods whose certificates are revoked, for one service or for `*.NAMESPACE`.
     RevokedOf(Folded<ServiceName>),
+    /// All holders of certificates.
+    Holders,
+    /// The revoked tokens, certificates and intermediates.
+    RevokedHolders,
     /// One Kubernetes object. See [`Topic::kubernetes_object`].
     KubernetesObject(Arc<str>),
 }

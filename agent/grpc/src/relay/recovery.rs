@@ -5,7 +5,7 @@ use std::time::Instant;
 use futures_util::StreamExt as _;
 use lictor_api::mesh::{
     ACL_TOKEN, CLUSTER_ID,
-    saved::{FORBIDDEN, IDENTITY_SLOT, KEPT, SAVED_STATE_KEY},
+    saved::{FORBIDDEN, IDENTITY_SLOT, KEPT, SAVED_STATE_KEY, SERVER_WAIT},
     v1::{
         KeepRequest, KeepResponse, SavedState, WatchRequest, WatchResponse, recovery_server,
         watch_request::Subject,
@@ -24,6 +24,7 @@ use crate::{
     ResponseFuture, ResponseStream,
     recordings::{Owner, ProxyName, Recorded},
     subject,
+    withdrawal::is_withdrawal,
 };
 
 impl Relay {
@@ -71,12 +72,24 @@ impl Relay {
         }
     }
 
+    /// A deregistered proxy can still run, so it must learn that its access was withdrawn.
+    pub(crate) async fn find_withdrawal(&self, credentials: &MetadataMap) -> Option<Status> {
+        self.agent.acl.is_enabled().then_some(())?;
+        let request =
+            Request::from_parts(credentials.clone(), <_>::default(), WatchRequest::default());
+        let call = Box::pin(async { self.client().await?.watch(request).await });
+        tokio::time::timeout(SERVER_WAIT, call).await.ok()?.err().filter(is_withdrawal)
+    }
+
     /// Reports an invalid token instead of a missing registration, which that token cannot create.
     pub(super) async fn prefer_token_error(
         &self,
         credentials: &MetadataMap,
         status: Status,
     ) -> Status {
+        if let Some(withdrawal) = self.find_withdrawal(credentials).await {
+            return withdrawal;
+        }
         match Box::pin(self.agent.acl.caller(secret(credentials))).await {
             Err(error @ AclError::NotFound) => Status::unauthenticated(error.to_string()),
             _ => status,

@@ -65,7 +65,7 @@ impl Replication {
     /// Checks that this datacenter is a primary with a CA, and that the caller is a server of
     /// `datacenter` with the replication token. Such a caller can create any token, so an
     /// intermediate gives it no new power.
-    async fn authorize_secondary(
+    pub(super) async fn authorize_secondary(
         &self,
         caller: &Caller,
         datacenter: &str,

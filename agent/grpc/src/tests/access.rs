@@ -103,6 +103,18 @@ fn request_message(method: &str) -> Vec<u8> {
         "/lictor.server.v1.Replication/SignIntermediate" => {
             prost::Message::encode_to_vec(&intermediate_request("dc2", "root"))
         }
+        "/lictor.server.v1.Replication/FollowHolders"
+        | "/lictor.server.v1.Replication/ShareHolders" => {
+            let IntermediateRequest { secret_hash, datacenter, .. } =
+                intermediate_request("dc2", "root");
+            let holders = lictor_server::replication::holders::encode(&[]).unwrap();
+            prost::Message::encode_to_vec(&lictor_api::server::v1::HoldersRequest {
+                secret_hash,
+                datacenter,
+                holders,
+                ..<_>::default()
+            })
+        }
         _ => Vec::new(),
     }
 }

@@ -92,7 +92,11 @@ async fn stream_gets_only_the_key_of_a_service_that_its_token_may_write() {
     let mut stream = XdsStream::open(&agent, "web-token", secrets()).await.unwrap();
     let resources = stream.next().await.unwrap();
     let authority = agent.running.agent().authority().unwrap();
-    let leaf = authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap();
+    let token = agent.running.agent().store.snapshot().acl.token("accessor-of-web-token");
+    let leaf = authority
+        .service_leaf_certificate("web", token.as_deref(), 0, Duration::ZERO)
+        .await
+        .unwrap();
     assert!(matches!(&resources[..], [only] if only.contains(&leaf.private_key_pem)));
     agent.store_service_token("web-token", "db", true).await;
     assert_eq!(stream.next().await.unwrap_err().code(), Code::PermissionDenied);

@@ -38,7 +38,17 @@ pub(super) async fn forward(
     let mut metadata = credentials.clone();
     let end = relay.add_policy(&mut metadata);
     let watch = WatchRequest { subject: Some(Subject::ProxyId(node.id)), ..<_>::default() };
-    let owner = relay.owner(&credentials, &watch)?;
+    let owner = match relay.owner(&credentials, &watch) {
+        Ok(owner) => owner,
+        Err(unknown) => {
+            relay.find_withdrawal(&credentials).await.ok_or(unknown)?;
+            let responses =
+                open(relay, metadata, stream::once(ready(Ok(first))).chain(rest).boxed()).await?;
+            return Ok(stream_response(
+                responses.map(|it| it.map(Vec::from)).take_until(end).boxed(),
+            ));
+        }
+    };
     let recorder = relay.may_record(&credentials).then(|| {
         let envoy = relay
             .recordings

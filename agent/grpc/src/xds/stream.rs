@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use lictor_api::types::connect::LeafCert;
+use lictor_core::state::acl::StoredToken;
 use lictor_node::Agent;
 use lictor_server::ca::CaError;
 use lictor_xds::{Request, Session, Translator};
@@ -53,7 +54,7 @@ impl EnvoyStream {
     ) -> Result<Box<Self>, Status> {
         let service = watch.target().subject().service().to_owned();
         let mut stream = Box::new(Self {
-            next_leaf: Box::pin(leaf_after(agent.clone(), service.clone(), 0)),
+            next_leaf: Box::pin(leaf_after(agent.clone(), service.clone(), watch.token()?, 0)),
             agent,
             watch,
             service,
@@ -132,7 +133,8 @@ impl EnvoyStream {
     fn set_certificate(&mut self, leaf: &LeafCert) -> Result<(), Status> {
         self.watch.authorize_certificate()?;
         let (agent, service) = (self.agent.clone(), self.service.clone());
-        self.next_leaf = Box::pin(leaf_after(agent, service, leaf.modify_index));
+        self.next_leaf =
+            Box::pin(leaf_after(agent, service, self.watch.token()?, leaf.modify_index));
         self.reporter.set_certificate(leaf);
         self.translator.set_certificate(leaf);
         self.publish()
@@ -150,17 +152,28 @@ impl EnvoyStream {
 }
 
 /// Returns the service's certificate and key as soon as their index differs from `index`.
-async fn leaf_after(agent: Arc<Agent>, service: String, index: u64) -> Result<LeafCert, Status> {
+async fn leaf_after(
+    agent: Arc<Agent>,
+    service: String,
+    token: Option<Arc<StoredToken>>,
+    index: u64,
+) -> Result<LeafCert, Status> {
     let authority = agent.authority().ok_or_else(not_a_server)?;
     loop {
-        match authority.service_leaf_certificate(&service, index, RENEWAL_WAIT).await {
+        match authority
+            .service_leaf_certificate(&service, token.as_deref(), index, RENEWAL_WAIT)
+            .await
+        {
             Ok(leaf) if leaf.modify_index == index => {}
             // The peers do not get the roots of a restored CA until the rebuild ends.
             Ok(_) if agent.require_rebuilt(&agent.store.snapshot()).is_err() => {
                 agent.wait_until_rebuilt().await
             }
             Ok(leaf) => return Ok(leaf),
-            Err(CaError::RateLimited) => tokio::time::sleep(SIGNING_RETRY_INTERVAL).await,
+            // The stream stays open, so that Envoy still gets intentions and revocations.
+            Err(CaError::RateLimited | CaError::NoIntermediate | CaError::Server(_)) => {
+                tokio::time::sleep(SIGNING_RETRY_INTERVAL).await
+            }
             Err(error) => return Err(mesh::status(error)),
         }
     }

@@ -17,12 +17,16 @@ pub(super) mod token;
 
 use aws_lc_rs::digest;
 use base64::{Engine, prelude::BASE64_STANDARD};
-use lictor_api::query::{Consistency, QueryMeta};
+use lictor_api::{
+    query::{Consistency, QueryMeta},
+    types::revocation::Cause,
+};
 use lictor_core::{
     acl::Access,
     fsm::{self, AclCommand, Command},
     state::{State, Topic},
 };
+use lictor_server::ca::prune::unix_now;
 use serde::Serialize;
 
 use crate::ResponseExt;
@@ -61,9 +65,14 @@ async fn up_to_date_state(cx: &Context) -> Result<std::sync::Arc<State>, HttpErr
     Ok(server.store().snapshot())
 }
 
-/// Replicates an ACL command through Raft. Returns `false` if its precondition failed.
-async fn propose(cx: &Context, command: AclCommand) -> Result<bool, HttpError> {
-    cx.propose(Command::Acl(command)).await
+/// Returns `false` if the object does not exist.
+async fn propose_deletion(
+    cx: &Context,
+    command: AclCommand,
+    cause: Cause,
+) -> Result<bool, HttpError> {
+    let command = command.with_revocation(&*cx.current().await?, cause, unix_now());
+    cx.propose(command).await
 }
 
 /// Stores an ACL object and returns its modify index. Returns `None` if the command's precondition
@@ -104,7 +113,7 @@ async fn delete_acl_object(
 ) -> Result<Response, HttpError> {
     authorize(cx, true)?;
     let id = id_in_path(kind, request, "")?;
-    match propose(cx, command(id.to_owned())).await? {
+    match propose_deletion(cx, command(id.to_owned()), Cause::Deleted).await? {
         true => Response::json(&true),
         false => Err(HttpError::AclNothingToDelete(kind)),
     }

@@ -6,6 +6,7 @@ pub(super) mod ca;
 pub(super) mod explain;
 pub(super) mod intentions;
 pub(super) mod observed;
+pub(super) mod revocations;
 mod sample_request;
 
 use std::sync::Arc;

@@ -109,6 +109,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/config" [writes_to_primary] { PUT config_entry::put }
     "/v1/config/" [has_secrets, writes_to_primary] { GET config_entry::get, DELETE config_entry::delete }
     "/v1/connect/ca/configuration" { GET connect::ca::get_ca_configuration, PUT connect::ca::configure }
+    "/v1/connect/ca/revocations" { GET connect::revocations::list, PUT connect::revocations::revoke }
     "/v1/connect/ca/roots" [is_public] { GET connect::ca::get_ca_roots }
     "/v1/connect/ca/roots/" { DELETE connect::ca::remove_root }
     "/v1/connect/intentions" [writes_to_primary] { GET connect::intentions::list, POST connect::intentions::create }
@@ -151,6 +152,7 @@ pub static ROUTES: &[Route] = routes! {
         GET service_route::list_routes, PUT service_route::update_routes
     }
     "/v1/internal/service-virtual-ip" { PUT catalog::assign_addresses }
+    "/v1/internal/token-proxies/" { GET connect::revocations::token_proxies }
     "/v1/internal/traffic" { GET traffic::live_traffic }
     "/v1/internal/ui/metrics-proxy/" [agent_local] { GET ui::metrics }
     "/v1/internal/ui/parse-config-entry" [agent_local, takes_bytes] { POST config_entry::parse }

@@ -2,23 +2,19 @@
 
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use lictor_api::{
     ServiceName,
     types::security::{ALL_PARAMETER, SecurityReport},
 };
-use lictor_core::acl::{Access, Principal};
+use lictor_core::acl::Access;
 use lictor_mesh::{inspection::Inspection, security::stored};
 use lictor_runtime::pool;
-use lictor_transport::servers::KnownServer;
-use tokio::time::timeout;
+use lictor_server::ca::revocation;
 
+use super::other_servers::{OWN_PARAMETER, ask_other_servers};
 use crate::{Context, HttpError, Request, Response, ResponseExt};
 
-/// Asks a server only for its own settings and recent requests.
-const OWN_PARAMETER: &str = "own";
 const MAX_SEARCH_TIME: Duration = Duration::from_secs(2);
-const SERVER_TIMEOUT: Duration = Duration::from_millis(800);
 const MAX_VIOLATIONS: usize = 4096;
 
 /// `GET /v1/internal/security`, with optional `?all`.
@@ -31,6 +27,7 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
         server_problems: Vec::from_iter(cx.agent.security_problem(&state)),
         ..SecurityReport::default()
     };
+    report.server_problems.extend(cx.agent.secondary().and_then(|it| it.holders_problem()));
     if lists_all {
         report.observed_seconds = cx.agent.violations.observed_time().as_secs();
         report.violations =
@@ -49,6 +46,7 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
                 false => found.retain(|it| it.is_enforced),
             }
             report.violations.splice(..0, found);
+            report.server_problems.extend(revocation::problems(&state));
             report.is_truncated = is_expired();
         })
         .await;
@@ -61,32 +59,12 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
     Ok(Response::json(&report)?.filtered(is_filtered))
 }
 
-async fn add_other_servers(cx: &Context, mut request: Request, report: &mut SecurityReport) {
-    let forwarder = &cx.agent.forwarder;
-    request.set_param(OWN_PARAMETER, "");
-    if cx.caller().is_ok_and(|it| *it.principal() == Principal::Local) {
-        // A client of the Unix socket has no token.
-        request.mark_to_leader();
-    } else if let Some(token) = cx.secret(&request) {
-        request.set_token(&token);
+async fn add_other_servers(cx: &Context, request: Request, report: &mut SecurityReport) {
+    let (others, unanswered) = ask_other_servers::<SecurityReport>(cx, request).await;
+    report.unanswered_servers = unanswered;
+    for other in others {
+        report.violations.extend(other.violations);
+        report.observed_seconds = report.observed_seconds.min(other.observed_seconds);
+        report.server_problems.extend(other.server_problems);
     }
-    let mut servers = forwarder.servers().to_try(forwarder.datacenter());
-    servers.retain(|it| it.id != cx.agent.node_id);
-    let reports =
-        join_all(servers.iter().map(|it| timeout(SERVER_TIMEOUT, ask(cx, it, &request)))).await;
-    for (server, other) in servers.into_iter().zip(reports) {
-        match other {
-            Ok(Some(other)) => {
-                report.violations.extend(other.violations);
-                report.observed_seconds = report.observed_seconds.min(other.observed_seconds);
-                report.server_problems.extend(other.server_problems);
-            }
-            _ => report.unanswered_servers.push(server.name),
-        }
-    }
-}
-
-async fn ask(cx: &Context, server: &KnownServer, request: &Request) -> Option<SecurityReport> {
-    let response = cx.agent.forwarder.http_at(server.address, request).await.ok()?;
-    serde_json::from_slice(&response.body).ok()
 }

@@ -103,9 +103,12 @@ pub(super) fn fmt_registration_error(
 
 pub(super) fn ca_status(error: &CaError) -> Option<StatusCode> {
     match error {
-        CaError::RateLimited => Some(StatusCode::TOO_MANY_REQUESTS),
+        CaError::Revoked => Some(StatusCode::FORBIDDEN),
+        CaError::RateLimited | CaError::TableFull(_) => Some(StatusCode::TOO_MANY_REQUESTS),
         CaError::AwaitingPrimary(_) => Some(StatusCode::SERVICE_UNAVAILABLE),
-        CaError::ServiceName(_) | CaError::RootsOfPrimary(_) => Some(StatusCode::BAD_REQUEST),
+        CaError::ServiceName(_) | CaError::InvalidRevocation(_) | CaError::RootsOfPrimary(_) => {
+            Some(StatusCode::BAD_REQUEST)
+        }
         CaError::UnknownRoot(_) => Some(StatusCode::NOT_FOUND),
         _ => None,
     }

@@ -109,6 +109,7 @@ pub(super) fn compile(
     let config = ProxyConfig {
         service: service.to_owned(),
         trust_bundle: TrustBundle::new(ca, options.datacenter),
+        revoked: state.holders.revoked().clone(),
         inbound: None,
         policy: Policy {
             rules: Vec::new(),

@@ -1,8 +1,8 @@
 //! Caches the leaf certificates and private keys served by `GET /v1/agent/connect/ca/leaf`.
 //!
-//! Each service has one cached leaf. A request that reads or waits for the leaf renews it at about
-//! 70% of its lifetime, or when the active root changes. If renewal fails, the old leaf is served
-//! until it expires.
+//! Each token has its own leaf for a service. A request that reads or waits for the leaf renews it
+//! at about 70% of its lifetime, after its revocation, or when the active root changes. If renewal
+//! fails, the old leaf is served until it expires or is revoked.
 //!
 //! INVARIANT: a service's index only increases, so a blocking query never misses a renewal.
 
@@ -12,13 +12,19 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use lictor_api::types::connect::LeafCert;
-use lictor_core::state::{State, Topic, WatchSet};
+use lictor_api::{holder::HolderId, types::connect::LeafCert};
+use lictor_core::state::{State, Topic, WatchSet, acl::StoredToken};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::CertificateDer;
 use tokio::time::{Instant, sleep_until};
 
-use super::{CaError, MeshCa, renewal::CertificateRenewalSchedule, roots, sign};
+use super::{
+    CaError, MeshCa, holders,
+    limiter::Priority,
+    renewal::CertificateRenewalSchedule,
+    roots,
+    sign::{self, ServiceGrant},
+};
 
 /// When the cache holds this many leaf certificates, it evicts the certificates that no request is
 /// using.
@@ -26,9 +32,11 @@ const MAX_CACHED_CERTIFICATES: usize = 4096;
 /// Delay before retrying a failed leaf certificate renewal.
 const RENEWAL_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The cached leaf certificates, keyed by service name.
+/// The service and the token.
+type CacheKey = (String, Option<HolderId>);
+
 #[derive(Default)]
-pub(super) struct LeafCache(Mutex<HashMap<String, Arc<LeafCacheSlot>>>);
+pub(super) struct LeafCache(Mutex<HashMap<CacheKey, Arc<LeafCacheSlot>>>);
 
 /// The cache entry for one service's leaf certificate. The lock is held during a renewal, so
 /// concurrent requests share the renewed certificate.
@@ -39,9 +47,18 @@ struct LeafCacheSlot(tokio::sync::Mutex<Option<CachedLeaf>>);
 struct CachedLeaf {
     leaf: Arc<LeafCert>,
     root_id: String,
+    /// The IDs of the token, and of all certificates in the chain.
+    ids: Arc<[HolderId]>,
+    not_after: u64,
     renewal: CertificateRenewalSchedule,
     /// When to retry a failed renewal.
     retry_at: Option<Instant>,
+}
+
+impl CachedLeaf {
+    fn is_revoked(&self, state: &State) -> bool {
+        self.ids.iter().any(|id| state.holders.is_revoked(*id))
+    }
 }
 
 impl LeafCache {
@@ -50,16 +67,23 @@ impl LeafCache {
     pub(super) async fn get_or_wait_for_newer(
         &self,
         authority: &MeshCa,
-        service: &str,
+        grant: ServiceGrant<'_>,
         index: u64,
         wait: Duration,
     ) -> Result<LeafCert, CaError> {
-        sign::check_service_name(service)?;
-        let slot = self.cache_entry_for_service(service);
+        sign::check_service_name(grant.service)?;
+        let slot = self.cache_entry(grant);
         let deadline = Instant::now() + wait;
         loop {
-            let cached = slot.get_or_renew(authority, service).await?;
+            let cached = slot.get_or_renew(authority, grant).await?;
             if index == 0 || cached.leaf.modify_index != index || Instant::now() >= deadline {
+                if let Some(token) = grant
+                    .token
+                    .filter(|_| holders::requires_rows(&authority.server.store().snapshot()))
+                {
+                    Box::pin(authority.record_token(token, grant.service, cached.not_after))
+                        .await?;
+                }
                 return Ok((*cached.leaf).clone());
             }
             let store = authority.server.store();
@@ -67,6 +91,10 @@ impl LeafCache {
                 topics.add(Topic::Roots);
                 let active = state.ca.as_ref()?.active_root()?;
                 (active.id != cached.root_id).then_some(())
+            });
+            let revoked = store.wait_for(|state: &State, topics: &mut WatchSet| {
+                topics.add(Topic::RevokedHolders);
+                cached.is_revoked(state).then_some(())
             });
             let due = async {
                 match cached.retry_at {
@@ -77,33 +105,40 @@ impl LeafCache {
             tokio::select! {
                 () = sleep_until(deadline) => {}
                 () = due => {}
+                () = revoked => {}
                 // After a failed renewal, wait for `retry_at` even if the root has changed.
                 () = other_root, if cached.retry_at.is_none() => {}
             }
         }
     }
 
-    /// Returns the cache entry of `service`, creating an empty entry if there is none.
-    fn cache_entry_for_service(&self, service: &str) -> Arc<LeafCacheSlot> {
+    /// Returns the cache entry of `grant`, creating an empty entry if there is none.
+    fn cache_entry(&self, grant: ServiceGrant<'_>) -> Arc<LeafCacheSlot> {
         // A panic cannot leave the map half-updated, so a poisoned lock is safe to use.
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(slot) = slots.get(service) {
+        let key = (grant.service.to_owned(), grant.token.map(StoredToken::holder_id));
+        if let Some(slot) = slots.get(&key) {
             return slot.clone();
         }
         if slots.len() >= MAX_CACHED_CERTIFICATES {
             slots.retain(|_, slot| Arc::strong_count(slot) > 1);
         }
-        slots.entry(service.to_owned()).or_default().clone()
+        slots.entry(key).or_default().clone()
     }
 }
 
 impl LeafCacheSlot {
-    /// Returns the cached leaf certificate of `service`, after renewing the certificate if
+    /// Returns the cached leaf certificate of `grant`, after renewing the certificate if
     /// necessary.
-    async fn get_or_renew(&self, authority: &MeshCa, service: &str) -> Result<CachedLeaf, CaError> {
+    async fn get_or_renew(
+        &self,
+        authority: &MeshCa,
+        grant: ServiceGrant<'_>,
+    ) -> Result<CachedLeaf, CaError> {
         let mut slot = self.0.lock().await;
         let now = SystemTime::now();
-        if let Some(cached) = &*slot {
+        let is_usable = |it: &CachedLeaf| !it.is_revoked(&authority.server.store().snapshot());
+        if let Some(cached) = slot.as_ref().filter(|it| is_usable(it)) {
             let active = authority
                 .server
                 .store()
@@ -120,11 +155,11 @@ impl LeafCacheSlot {
             }
         }
         let previous = slot.as_ref().map_or(0, |cached| cached.leaf.modify_index);
-        match issue_leaf(authority, service, previous).await {
+        match issue_leaf(authority, grant, previous).await {
             Ok(cached) => Ok(slot.insert(cached).clone()),
             Err(error) => match &mut *slot {
-                Some(cached) if !cached.renewal.has_expired(now) => {
-                    tracing::warn!(service, %error, "failed to renew leaf certificate, retrying");
+                Some(cached) if !cached.renewal.has_expired(now) && is_usable(cached) => {
+                    tracing::warn!(service = grant.service, %error, "failed to renew leaf certificate, retrying");
                     cached.retry_at = Some(Instant::now() + RENEWAL_RETRY_INTERVAL);
                     Ok(cached.clone())
                 }
@@ -136,7 +171,7 @@ impl LeafCacheSlot {
 
 async fn issue_leaf(
     authority: &MeshCa,
-    service: &str,
+    grant: ServiceGrant<'_>,
     previous: u64,
 ) -> Result<CachedLeaf, CaError> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
@@ -144,16 +179,19 @@ async fn issue_leaf(
     let request = rcgen::CertificateParams::default()
         .serialize_request(&key)
         .map_err(CaError::wrap_certificate_error("making a certificate request"))?;
-    let signed = authority.sign(request.der(), service, None).await?;
+    let signed = authority.sign_grant(request.der(), grant, Priority::Urgent).await?;
     let issued = signed.issued;
     let index = authority.server.store().snapshot().index.max(previous + 1);
     let renewal = CertificateRenewalSchedule::for_certificate(&issued, SystemTime::now());
+    let ids = issued.chain.iter().filter_map(|it| holders::certificate_id(it));
     Ok(CachedLeaf {
+        ids: ids.chain(grant.token.map(StoredToken::holder_id)).collect(),
+        not_after: issued.not_after.unsigned_abs(),
         leaf: Arc::new(LeafCert {
             serial_number: roots::format_colon_hex(&issued.serial),
             cert_pem: chain_to_pem(&issued.chain),
             private_key_pem: key.serialize_pem(),
-            service: service.to_owned(),
+            service: grant.service.to_owned(),
             service_uri: signed.spiffe_id.to_string(),
             valid_after: roots::format_rfc3339(issued.not_before),
             valid_before: roots::format_rfc3339(issued.not_after),

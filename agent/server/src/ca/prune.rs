@@ -13,7 +13,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use lictor_core::fsm::CaCommand;
+use lictor_core::fsm::{CaCommand, holder};
 use tokio_util::sync::CancellationToken;
 
 use super::{CaError, MeshCa, roots, sign};
@@ -54,7 +54,9 @@ impl MeshCa {
         let now = unix_seconds(now);
         let state = self.server.store().snapshot();
         let Some(ca) = &state.ca else { return Ok(()) };
-        let is_due = ca.is_prunable(now) || state.catalog.has_prunable_pod_revocations(now);
+        let is_due = ca.is_prunable(now)
+            || state.catalog.has_prunable_pod_revocations(now)
+            || holder::is_prunable(&state, now);
         if is_due && self.propose(CaCommand::Prune { now }).await? {
             for root in ca.roots.iter().filter(|root| ca.is_root_expired(root, now)) {
                 tracing::info!(root = root.id, "root certificate removed after its rotation");
@@ -89,4 +91,8 @@ impl MeshCa {
 /// Converts `time` to Unix seconds. Times before 1970 become 0.
 pub(crate) fn unix_seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+pub fn unix_now() -> u64 {
+    unix_seconds(SystemTime::now())
 }

@@ -10,12 +10,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lictor_api::{
     SpiffeId,
+    holder::{HolderId, MAILBOX_DOMAIN},
+    names::ANY,
     pod::PodId,
     spiffe::is_service_name,
     tls::{Purpose, Roots},
     types::connect::CaRoot,
 };
-use lictor_core::state::CertificateAuthority;
+use lictor_core::state::{CertificateAuthority, acl::StoredToken};
 use rcgen::{
     CertificateParams, DistinguishedName, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
     SanType, SubjectPublicKeyInfo,
@@ -45,11 +47,19 @@ pub struct ServiceGrant<'a> {
     pub service: &'a str,
     /// If set, the certificate is revoked when this pod is removed.
     pub pod: Option<PodId>,
+    /// The ACL token of the request, through which the certificate can be revoked.
+    pub token: Option<&'a StoredToken>,
     /// DNS names and IP addresses of an ingress gateway. They must come from
     /// [`lictor_mesh::gateway_names::mesh_certificate_names`].
     pub names: &'a [String],
     /// Whether the holder may only accept calls for the service, and not make calls under its name.
     pub is_server_only: bool,
+}
+
+impl ServiceGrant<'_> {
+    fn holder(&self) -> Option<HolderId> {
+        self.pod.or(self.token.map(StoredToken::holder_id))
+    }
 }
 
 /// The subject of a certificate.
@@ -212,11 +222,13 @@ pub fn issue_identity_certificate(
     let lifetime = ca.config.leaf_cert_ttl.0.min(issuer_time_left);
     let not_before = now - MAX_BACKDATE.min(lifetime / BACKDATE_DIVISOR);
     let not_after = (now + lifetime).min(root_end);
-    let serial = match identity {
-        CertificateIdentity::Service { grant: ServiceGrant { pod: Some(pod), .. }, .. } => {
-            pod.serial(rand::random()).to_vec()
-        }
-        _ => (rand::random::<u128>() >> 1 | 1 << 120).to_be_bytes().to_vec(),
+    let grant = match identity {
+        CertificateIdentity::Service { grant, .. } => Some(grant),
+        _ => None,
+    };
+    let serial = match grant.and_then(|it| it.holder()) {
+        Some(holder) => holder.serial(rand::random()).to_vec(),
+        None => (rand::random::<u128>() >> 1 | 1 << 120).to_be_bytes().to_vec(),
     };
 
     let mut params = CertificateParams::default();
@@ -225,6 +237,9 @@ pub fn issue_identity_certificate(
     params.serial_number = Some(serial.clone().into());
     params.distinguished_name = DistinguishedName::new();
     params.subject_alt_names = subject_alternative_names(ca, identity)?;
+    if let Some(grant) = grant.filter(|_| !restricts_email_names(ca)) {
+        params.subject_alt_names.extend(revocation_names(grant, &serial));
+    }
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![
@@ -298,6 +313,35 @@ fn certificate_validity(certificate: &[u8]) -> Result<(SystemTime, SystemTime), 
     let time = |seconds: i64| UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
     let validity = parsed.validity();
     Ok((time(validity.not_before.timestamp()), time(validity.not_after.timestamp())))
+}
+
+pub(super) fn is_leaf_serial(serial: &[u8]) -> bool {
+    serial.len() == size_of::<u128>() || HolderId::of_serial(serial).is_some()
+}
+
+fn revocation_names(grant: ServiceGrant<'_>, serial: &[u8]) -> impl Iterator<Item = SanType> {
+    let mailboxes = [
+        grant.holder().map(|it| it.mailbox(grant.service)),
+        Some(HolderId::of_certificate(serial).mailbox(ANY)),
+    ];
+    mailboxes
+        .into_iter()
+        .filter_map(|it| Some(SanType::Rfc822Name((it? + MAILBOX_DOMAIN).try_into().ok()?)))
+}
+
+/// Returns whether peers could refuse a leaf with an email address.
+pub(super) fn restricts_email_names(ca: &CertificateAuthority) -> bool {
+    let restricts = |pem: &String| {
+        let der = roots::parse_pem_certificate(pem).ok()?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
+        let constraints = parsed.name_constraints().ok()??.value;
+        let mut all =
+            constraints.permitted_subtrees.iter().chain(&constraints.excluded_subtrees).flatten();
+        Some(all.any(|it| matches!(it.base, GeneralName::RFC822Name(_))))
+    };
+    let mut all =
+        ca.roots.iter().flat_map(|it| it.intermediate_certs.iter().chain([&it.root_cert]));
+    all.any(|pem| restricts(pem) == Some(true))
 }
 
 fn subject_alternative_names(

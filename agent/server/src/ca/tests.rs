@@ -48,6 +48,7 @@ fn uri_sans(certificate: &X509Certificate<'_>) -> Vec<String> {
         .value
         .general_names
         .iter()
+.filter(|name| !matches!(name, GeneralName::RFC822Name(it) if it.ends_with(lictor_api::holder::MAILBOX_DOMAIN)))
         .map(|name| match name {
             GeneralName::URI(uri) => (*uri).to_owned(),
             other => panic!("unexpected name {other}"),
@@ -124,7 +125,7 @@ async fn leaf_has_service_identity_and_verifies() {
     assert_eq!(life, (72 + 9) * 3600, "leaves are backdated to tolerate clock skew");
 
     let chain =
-        authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap().cert_pem;
+        authority.service_leaf_certificate("web", None, 0, Duration::ZERO).await.unwrap().cert_pem;
     let roots = signed.ca.bundle_pem();
     for purpose in ["sslclient", "sslserver"] {
         let verdict = openssl_verify(&roots, &chain, purpose);
@@ -243,13 +244,19 @@ async fn one_identity_cannot_exhaust_the_rate_limit() {
 #[tokio::test]
 async fn leaf_is_cached_until_root_changes() {
     let authority = Arc::new(initialized_authority(&test_ca_config()).await);
-    let first = authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap();
-    assert_eq!(authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap(), first);
+    let first = authority.service_leaf_certificate("web", None, 0, Duration::ZERO).await.unwrap();
+    assert_eq!(
+        authority.service_leaf_certificate("web", None, 0, Duration::ZERO).await.unwrap(),
+        first
+    );
 
     let waiting = tokio::spawn({
         let (authority, index) = (authority.clone(), first.modify_index);
         async move {
-            authority.service_leaf_certificate("web", index, Duration::from_secs(60)).await.unwrap()
+            authority
+                .service_leaf_certificate("web", None, index, Duration::from_secs(60))
+                .await
+                .unwrap()
         }
     });
     let key = KeyPair::generate().unwrap().serialize_pem();
@@ -293,7 +300,8 @@ async fn new_root_is_cross_signed_by_old_root() {
         let new = authority.current_ca().await.unwrap();
         assert_eq!(new.roots.len(), 2);
         assert!(!new.roots[0].active && new.roots[1].active);
-        let leaf = authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap();
+        let leaf =
+            authority.service_leaf_certificate("web", None, 0, Duration::ZERO).await.unwrap();
         assert_eq!(leaf.cert_pem.matches("BEGIN CERTIFICATE").count(), 2);
         // The leaf certificate is accepted by a peer that trusts only the old root, and by a peer
         // that trusts only the new root.
@@ -343,7 +351,7 @@ async fn chain_includes_cross_signed_root_until_it_expires() {
 async fn leaf_of_removed_root_fails_verification() {
     let authority = initialized_authority(&test_ca_config()).await;
     let stolen =
-        authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap().cert_pem;
+        authority.service_leaf_certificate("web", None, 0, Duration::ZERO).await.unwrap().cert_pem;
     let old = authority.current_ca().await.unwrap().active_root().unwrap().id.clone();
     let error = authority.remove_root(&old).await.unwrap_err().to_string();
     assert!(error.starts_with(&format!("root {old:?} is active and cannot be removed")), "{error}");
@@ -351,7 +359,7 @@ async fn leaf_of_removed_root_fails_verification() {
     let key = KeyPair::generate().unwrap().serialize_pem();
     authority.update_ca_config(test_ca_config(), Some(&key), None, false).await.unwrap();
     let renewed =
-        authority.service_leaf_certificate("web", 0, Duration::ZERO).await.unwrap().cert_pem;
+        authority.service_leaf_certificate("web", None, 0, Duration::ZERO).await.unwrap().cert_pem;
     let verdict = async |leaf: &str| {
         let bundle = authority.current_ca().await.unwrap().bundle_pem();
         openssl_verify(&bundle, leaf, "sslclient").contains(": OK")
@@ -472,4 +480,43 @@ async fn stored_ca_does_not_count_as_created() {
     let restarted = MeshCa::new(creator.server.clone(), "dc1");
     restarted.initialize_ca(&test_ca_config()).await.unwrap();
     assert!(creator.has_created_ca() && !restarted.has_created_ca());
+}
+
+#[tokio::test]
+async fn full_table_refuses_only_new_holders_of_large_services() {
+    use lictor_api::types::{
+        revocation::RevokeRequest,
+        security::{Profile, SecuritySettings},
+    };
+    use lictor_core::{
+        fsm::{self, HolderCommand},
+        state::{holder::Holder, holders::FULL_TABLE_ROWS},
+    };
+    let token = |number: usize| {
+        let token = lictor_api::types::acl::Token {
+            accessor_id: uuid::Uuid::from_u128(number as u128 + 9).to_string(),
+            ..<_>::default()
+        };
+        StoredToken { token, secret_hash: [1; 32], expires: None }
+    };
+    let authority = initialized_authority(&test_ca_config()).await;
+    let mut state = State::clone(&authority.server.store().snapshot());
+    let rows = (0..FULL_TABLE_ROWS).map(|it| Holder::of_token(&token(it), 9).for_service("jobs"));
+    fsm::apply(&mut state, 99, HolderCommand::Merge(rows.collect()).into(), &mut <_>::default());
+    let admits = |state: &State, number, service| {
+        holders::admit(
+            state,
+            ServiceGrant { service, token: Some(&token(number)), ..<_>::default() },
+            Priority::Urgent,
+        )
+        .is_ok()
+    };
+    assert!(admits(&state, FULL_TABLE_ROWS, "jobs"));
+    state.cluster.security =
+        Arc::new(SecuritySettings { profile: Profile::Strict, ..<_>::default() });
+    assert!(!admits(&state, FULL_TABLE_ROWS, "Jobs"));
+    assert!(admits(&state, 0, "jobs") && admits(&state, FULL_TABLE_ROWS, "web"));
+    assert!(revocation::problems(&state)[0].problem.contains("of them for jobs"));
+    let request = RevokeRequest { accessor_id: token(0).token.accessor_id, ..<_>::default() };
+    assert_eq!(authority.revoke(&state, &request).await.unwrap().total, 1);
 }

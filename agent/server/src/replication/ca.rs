@@ -26,6 +26,7 @@ use tonic::{Code, Status};
 use super::{Secondary, error::ReplicationError};
 use crate::ca::{
     MeshCa,
+    holders::has_revoked_intermediate,
     intermediate::{self, IntermediateKey, PrimaryCa, Validity},
 };
 
@@ -67,6 +68,7 @@ impl Secondary {
                     let interruption = self.interruption();
                     tokio::select! {
                         () = interruption => {}
+                        () = self.wait_for_revocation() => {}
                         () = Box::pin(follower.follow_or_back_off()) => {}
                     }
                 }
@@ -114,6 +116,19 @@ impl Secondary {
         Ok(())
     }
 
+    /// Returns when a valid intermediate of this datacenter becomes revoked.
+    async fn wait_for_revocation(&self) {
+        for wanted in [false, true] {
+            let reached = self.server.store().wait_for(|state: &State, topics: &mut WatchSet| {
+                topics.add(Topic::Roots);
+                topics.add(Topic::RevokedHolders);
+                (state.ca.as_ref().is_some_and(|ca| has_revoked_intermediate(state, ca)) == wanted)
+                    .then_some(())
+            });
+            reached.await;
+        }
+    }
+
     async fn wait_until_own_root_is(&self, wanted: bool) {
         let reached = self.server.store().wait_for(|state: &State, topics: &mut WatchSet| {
             topics.add(Topic::Roots);
@@ -152,7 +167,7 @@ impl Secondary {
         Ok((self.call_ca(Duration::ZERO, server.sign_intermediate(request)).await?, key))
     }
 
-    async fn call_ca<T>(
+    pub(super) async fn call_ca<T>(
         &self,
         wait: Duration,
         call: impl Future<Output = Result<T, Status>>,
@@ -255,6 +270,8 @@ impl CaFollower<'_> {
     }
 
     fn time_until_renewal(&self, ca: Option<&CertificateAuthority>) -> Duration {
+        let ca = ca
+            .filter(|it| !has_revoked_intermediate(&self.secondary.server.store().snapshot(), it));
         let Some(validity) = ca.and_then(Validity::of) else { return Duration::ZERO };
         let due = renewal_time(validity, self.last_renewal);
         due.duration_since(SystemTime::now()).unwrap_or_default()

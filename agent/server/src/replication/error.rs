@@ -47,6 +47,8 @@ pub enum ReplicationError {
     NotIndependent,
     #[error("the primary datacenter runs a version that does not share its CA")]
     NoSharedCa,
+    #[error("a server here or in the primary datacenter is too old to exchange revocations")]
+    NoSharedHolders,
     /// The primary's CA is missing, or failed to sign.
     #[error("the CA of the primary datacenter failed: {0}")]
     PrimaryCa(String),
@@ -96,6 +98,7 @@ impl ReplicationError {
                 "upgrade the servers of the primary; `{DETACH_COMMAND}` gives a new secondary its \
                  own CA instead"
             ),
+            Self::NoSharedHolders => "upgrade all servers".to_owned(),
             Self::PrimaryCa(_) => "run `lictor doctor` in the primary".to_owned(),
             Self::OtherCa(_) => {
                 format!(

@@ -27,6 +27,7 @@ pub struct Progress {
     pub(super) entries: Tracker,
     pub(super) acls: Tracker,
     pub(super) ca: Tracker,
+    pub(super) holders: Tracker,
     other_datacenters: Mutex<Vec<OtherDatacenter>>,
 }
 

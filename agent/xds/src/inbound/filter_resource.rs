@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// If there is no `filter`, or Envoy rejects it, `allows_without` decides all requests.
-pub(super) fn new(name: &str, allows_without: bool, filter: Option<Any>) -> Resource {
+pub(crate) fn new(name: &str, allows_without: bool, filter: Option<Any>) -> Resource {
     let encode = |config| {
         TypedExtensionConfig { name: name.to_owned(), typed_config: Some(config) }.encode_to_vec()
     };

@@ -14,6 +14,7 @@ use super::{
     matches::Matches,
     preparation::{AFTER_INTENTIONS, BEFORE_INTENTIONS, LOCAL_PROVIDERS},
     prerequisites::Prerequisites,
+    revoked::RevokedCallers,
     scripts,
 };
 use crate::{request::Features, resource::Group};
@@ -26,6 +27,7 @@ const MIN_AUTHORIZATION_FILTERS: usize = 2;
 /// [others](super::preparation) depend on the stream, so the session adds them.
 pub(super) fn translate(
     config: &ProxyConfig,
+    revoked: &RevokedCallers,
     features: Features,
     group: &mut Group,
 ) -> Vec<String> {
@@ -35,8 +37,13 @@ pub(super) fn translate(
     let needed = Prerequisites::new(providers, scripts::compares_headers(policy), features);
     let tokens = TokenChecks::new(&needed, features);
     let checks_readings = !http.and_then(|it| it.normalization).is_some_and(|it| it.keep_raw_path);
-    let rules =
-        intentions::translate(policy, Matches { checks_readings, features }, &tokens, group);
+    let rules = intentions::translate(
+        policy,
+        revoked.requests(features),
+        Matches { checks_readings, features },
+        &tokens,
+        group,
+    );
     let mut intentions = filter_resource::new(INTENTIONS, false, Some(rules));
     intentions.content.version += &needed.version_suffix();
     intentions.prerequisites = Some(Arc::new(needed));

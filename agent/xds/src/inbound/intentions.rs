@@ -38,12 +38,15 @@ struct Access {
 /// The filter's shadow rules match the requests that need a token.
 pub(super) fn translate(
     policy: &Policy,
+    is_revoked: Condition,
     matches: Matches,
     tokens: &TokenChecks<'_>,
     group: &mut Group,
 ) -> Any {
     let sources = Sources::of(policy, |rule| translate_rule(rule, matches, tokens, group));
-    let mut filter = for_callers(&sources, |it| &it.is_allowed).into_settings();
+    let mut filter =
+        Condition::all([is_revoked.negated(), for_callers(&sources, |it| &it.is_allowed)])
+            .into_settings();
     if !policy.jwt_providers.is_empty() {
         filter = Rbac {
             shadow_rules: Some(for_callers(&sources, |it| &it.needs_token).into_rules()),

@@ -14,7 +14,7 @@ use prost::Message as _;
 use crate::{
     message::{flag, unix_address},
     recording::original_version,
-    resource::{Renewal, Resource},
+    resource::{Renewal, Resource, Withdrawals},
 };
 
 /// Number of spellings of a socket's path that are used in turn.
@@ -32,6 +32,7 @@ struct History {
     renewals: u64,
     /// The hash of the admitted callers.
     callers: u64,
+    withdrawals: Withdrawals,
     /// `None` at the start of a stream.
     renewal: Option<Arc<Renewal>>,
 }
@@ -95,16 +96,19 @@ impl History {
     fn parse(version: &str) -> Self {
         let mut numbers =
             version.split('/').skip(1).map(|it| u64::from_str_radix(it, 16).unwrap_or(0));
-        let [origin, renewals, callers] = [(); 3].map(|()| numbers.next().unwrap_or(0));
+        let [origin, renewals, callers, withdrawn] = [(); 4].map(|()| numbers.next().unwrap_or(0));
         Self {
             is_from_consul: origin > 0 || is_version_of_consul(version),
             renewals,
             callers,
+            withdrawals: Withdrawals { of_callers: withdrawn, of_all: withdrawn },
             renewal: None,
         }
     }
 
     fn continue_with(mut self, resource: &Resource) -> Self {
+        let known = std::mem::replace(&mut self.withdrawals, resource.withdrawals).of_all;
+        self.renewals = self.renewals.wrapping_add((self.withdrawals.of_callers > known).into());
         let earlier = std::mem::replace(&mut self.renewal, resource.renewal.clone());
         if let Some(renewal) = &resource.renewal
             && let Renewal::LostCaller(callers) = &**renewal
@@ -124,7 +128,8 @@ impl History {
     /// Envoy records a new version with the same bytes, but keeps the listener.
     fn apply(&self, name: &str, resource: Arc<Resource>) -> Arc<Resource> {
         let Self { is_from_consul, renewals, callers, .. } = *self;
-        if !is_from_consul && renewals == 0 && callers == 0 {
+        let withdrawn = self.withdrawals.of_callers;
+        if !is_from_consul && renewals == 0 && callers == 0 && withdrawn == 0 {
             return resource;
         }
         let mut patch = Listener {
@@ -150,7 +155,7 @@ impl History {
         for content in resource.fallbacks.iter_mut().flatten().chain([&mut resource.content]) {
             content.bytes.extend(patch.encode_to_vec());
             content.version = format!(
-                "{}/{}/{renewals:x}/{callers:x}",
+                "{}/{}/{renewals:x}/{callers:x}/{withdrawn:x}",
                 content.version,
                 u8::from(is_from_consul)
             );

@@ -338,6 +338,38 @@ fn public_listener_is_replaced_when_a_caller_loses_access_also_between_streams()
 }
 
 #[test]
+fn only_a_new_withdrawal_from_a_caller_replaces_the_public_listener() {
+    let (mut envoy, mut config) = (Envoy::connected(allowing("a")), config());
+    for (id, (callers, service, index, reconnects, is_replaced)) in (1..).zip([
+        ("a", "a", 0, false, false),
+        ("a", "b", 5, false, false),
+        ("ab", "c", 6, false, false),
+        ("ab", "c", 7, true, false),
+        ("ab", "a", 8, false, true),
+        ("ab", "*", 9, true, true),
+    ]) {
+        config.policy = crate::fixtures::policy(
+            &Vec::from_iter(callers.chars().map(|it| (it.to_string(), true))),
+            false,
+        );
+        let ids = config
+            .revoked
+            .by_service
+            .entry(serde_json::from_value(service.into()).unwrap())
+            .or_default();
+        ids.insert(lictor_api::holder::HolderId(id), index);
+        config.revoked.last_withdrawal = index;
+        let before = envoy.listener(PUBLIC_LISTENER);
+        match reconnects {
+            true => envoy.reconnect(translate(&config, &[])),
+            false => envoy.session.set_resources(translate(&config, &[])),
+        }
+        envoy.settle();
+        assert_eq!(envoy.listener(PUBLIC_LISTENER) != before, is_replaced, "step {id}");
+    }
+}
+
+#[test]
 fn listeners_of_consul_keep_their_names_and_sockets_on_all_streams() {
     let (mut envoy, alias) = (Envoy::default(), "api?dc=dc2:127.0.0.1:9191");
     for (kind, name) in

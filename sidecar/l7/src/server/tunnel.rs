@@ -44,7 +44,7 @@ impl<C: ConnectionRecord, R> HttpServer<'_, C, R> {
                     tokio::select! {
                         biased;
                         () = trust.wait_until_distrusted() => {
-                            Err(Outcome::because(Class::Revoked, "the peer's root CA was removed"))
+                            Err(Outcome::because(Class::Revoked, "the peer's certificate or root CA was revoked"))
                         }
                         copied = client.copy_to_instance(&mut stream, counts, group) => {
                             copied.map_err(Outcome::copy_failed)

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use lictor_api::{SpiffeId, pod::PodId};
+use lictor_api::{SpiffeId, holder::HolderId};
 use lictor_l7::pool::HttpPool;
 
 /// Empty pools are removed only above this number of pools.
@@ -20,7 +20,7 @@ pub(super) struct PoolKey {
     /// `None` if the application does not see its callers' addresses.
     pub(super) caller: Option<IpAddr>,
     /// Separates the callers behind one gateway or NAT. Set together with `caller`.
-    pub(super) identity: Option<(SpiffeId, Option<PodId>)>,
+    pub(super) identity: Option<(SpiffeId, Option<HolderId>)>,
 }
 
 #[derive(Debug, Default)]

@@ -53,7 +53,13 @@ fn roots_of_cas(of: &[&Ca]) -> Arc<Roots> {
 fn peer(chain: impl FnOnce(SystemTime) -> Vec<CertificateDer<'static>>, of: &[&Ca]) -> Peer {
     let at = SystemTime::now() - Duration::from_secs(3600);
     let since = UnixTime::since_unix_epoch(at.duration_since(SystemTime::UNIX_EPOCH).unwrap());
-    Peer { chain: chain(at), role: Role::Client, since, roots: roots_of_cas(of) }
+    Peer {
+        chain: chain(at),
+        role: Role::Client,
+        since,
+        roots: roots_of_cas(of),
+        revoked: <_>::default(),
+    }
 }
 
 #[test]

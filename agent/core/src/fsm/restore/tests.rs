@@ -1,3 +1,4 @@
+mod holders;
 mod kubernetes;
 mod secondary;
 

@@ -91,6 +91,17 @@ impl Catalog {
         self.checks.get(&FoldedStr::from_mixed_case(node).with_id(id))
     }
 
+    /// Returns whether `check` is a known check or the maintenance mode of an instance on `node`.
+    pub fn is_health_update(&self, node: &str, check: &HealthCheck) -> bool {
+        self.service(node, &check.service_id).is_some()
+            && match self.check(node, &check.check_id) {
+                Some(known) => known.service_id == check.service_id,
+                None => {
+                    check.check_id.strip_prefix("_service_maintenance:") == Some(&check.service_id)
+                }
+            }
+    }
+
     /// Returns all checks, sorted by node and ID.
     pub fn checks(&self) -> impl Iterator<Item = &Arc<HealthCheck>> {
         self.checks.values()

@@ -5,7 +5,8 @@
 //! recreated.
 //!
 //! A pod's certificates contain its [`PodId`], so sidecars need only this table to reject them. The
-//! state machine has no clock, so the leader sets the expiry time of each record.
+//! state machine has no clock, so the leader sets the expiry time of each record. The table of
+//! [holders](crate::state::holders) exchanges the records with other datacenters.
 
 use imbl::OrdMap;
 use lictor_api::{
@@ -64,7 +65,7 @@ impl Catalog {
     pub(crate) fn revoke_pod_certificates(&mut self, change: &mut Change<'_>, pod: &EndedPod) {
         if let Some(id) = PodId::of_uid(&pod.uid) {
             for service in self.certificate_names(&pod.service) {
-                self.set_pod_revoked(change, service, id, true);
+                self.set_pod_revoked(change, service, id, Some(0));
             }
         }
     }
@@ -74,7 +75,7 @@ impl Catalog {
     pub(super) fn cancel_pod_revocation(&mut self, change: &mut Change<'_>, service: &NodeService) {
         let uid = service.meta.get(META_POD_UID).filter(|_| service.kind == ServiceKind::Typical);
         if let Some(id) = uid.and_then(|uid| PodId::of_uid(uid)) {
-            self.set_pod_revoked(change, fold(&service.service), id, false);
+            self.set_pod_revoked(change, fold(&service.service), id, None);
         }
     }
 
@@ -87,7 +88,7 @@ impl Catalog {
         let uid = proxy.meta.get(META_POD_UID).filter(|_| is_identity_only(proxy));
         if let Some(id) = uid.and_then(|uid| PodId::of_uid(uid)) {
             let service = Folded::from_mixed_case(&proxy.proxy.destination_service_name);
-            self.set_pod_revoked(change, service, id, false);
+            self.set_pod_revoked(change, service, id, None);
         }
     }
 
@@ -107,7 +108,7 @@ impl Catalog {
         let uid = gateway.meta.get(META_POD_UID).filter(|_| is_gateway);
         if let Some(id) = uid.and_then(|uid| PodId::of_uid(uid)) {
             for service in self.certificate_names(&gateway.service) {
-                self.set_pod_revoked(change, service, id, false);
+                self.set_pod_revoked(change, service, id, None);
             }
         }
     }
@@ -127,20 +128,22 @@ impl Catalog {
         }
     }
 
-    fn set_pod_revoked(
+    /// Without `until`, the revocation is canceled.
+    pub(crate) fn set_pod_revoked(
         &mut self,
         change: &mut Change<'_>,
         service: Folded<ServiceName>,
         pod: PodId,
-        is_revoked: bool,
+        until: Option<u64>,
     ) {
         let mut pods = self.revoked.remove(&service).unwrap_or_default();
         let was_revoked =
-            if is_revoked { pods.insert(pod, 0) } else { pods.remove(&pod) }.is_some();
+            if let Some(until) = until { pods.insert(pod, until) } else { pods.remove(&pod) }
+                .is_some();
         if !pods.is_empty() {
             self.revoked.insert(service.clone(), pods);
         }
-        if was_revoked != is_revoked {
+        if was_revoked != until.is_some() {
             change.touch(Topic::Revoked);
             change.touch(Topic::RevokedOf(service));
         }

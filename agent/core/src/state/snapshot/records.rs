@@ -13,7 +13,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::SnapshotBody;
-use crate::state::{State, gateway_record::SnapshotRow, observed_calls::PairRecord};
+use crate::state::{
+    State,
+    gateway_record::SnapshotRow,
+    holder::{Holder, HolderKind},
+    observed_calls::PairRecord,
+};
 
 /// A record as JSON, with the name of its type. Types that Consul has use Consul's name.
 pub type NamedRecord = (&'static str, Value);
@@ -45,6 +50,7 @@ impl State {
             acl_binding_rules,
             claims,
             revoked_pods,
+            holders,
             virtual_addresses,
             service_routes,
             gateway_records,
@@ -90,6 +96,7 @@ impl State {
             table("ServiceVirtualIP", virtual_addresses, service_record),
             table("ServiceClaim", claims, to_json),
             table("RevokedPods", revoked_pods, service_record),
+            table("CertificateHolder", holders, |it| holder_without_fingerprint(it.holder.clone())),
             table("ServiceRoute", service_routes, to_json),
             table("GatewayRecord", gateway_records, gateway_record_without_key),
             table("ObservedCall", observed_pairs, observed_pair_record),
@@ -143,6 +150,13 @@ fn gateway_record_without_key((cluster, row): SnapshotRow) -> Value {
         record @ (Record::Gateway(_) | Record::Route(_)) => to_json(record),
     };
     json!({ "Cluster": cluster, "Key": row.key, "Digest": row.digest, "Record": record })
+}
+
+fn holder_without_fingerprint(mut holder: Holder) -> Value {
+    if let HolderKind::Token { fingerprint, .. } = &mut holder.kind {
+        *fingerprint = 0;
+    }
+    to_json(holder)
 }
 
 fn query_without_token(query: &PreparedQuery) -> Value {

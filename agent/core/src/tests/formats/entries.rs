@@ -12,8 +12,8 @@ use super::{
 use crate::{
     fsm::{
         self, AclCommand, CaCommand, ClaimCommand, Command, ConfigEntryCommand, CoordinateCommand,
-        IntentionCommand, KvCommand, ObservedCallsCommand, Operation, PreparedQueryCommand,
-        ReplicationCommand, RestoreCommand, SessionCommand,
+        HolderCommand, IntentionCommand, KvCommand, ObservedCallsCommand, Operation,
+        PreparedQueryCommand, ReplicationCommand, RestoreCommand, SessionCommand,
         txn::{CatalogVerb, KvVerb},
     },
     state::{State, watch::ChangedTopics},
@@ -57,6 +57,12 @@ variants! { command, COMMANDS, Command:
     Command::Replication(_) => "Replication",
     Command::GatewayRecords(_) => "GatewayRecords",
     Command::SetSecurityProfile(_) => "SetSecurityProfile",
+    Command::Holder(_) => "Holder",
+}
+variants! { holder, HOLDER, HolderCommand:
+    HolderCommand::Record(_) => "Holder.Record",
+    HolderCommand::Merge(_) => "Holder.Merge",
+    HolderCommand::DeleteTokens { .. } => "Holder.DeleteTokens",
 }
 variants! { replication, REPLICATION, ReplicationCommand:
     ReplicationCommand::Copy(_) => "Replication.Copy",
@@ -182,6 +188,7 @@ fn variant_names(whole: &Command) -> Vec<&'static str> {
         | Command::VirtualAddress(_)
         | Command::GatewayRecords(_)
         | Command::ServiceRoutes(_) => {}
+        Command::Holder(part) => names.push(holder(part)),
         Command::Kv(part) => names.push(kv(part)),
         Command::ConfigEntry(part) => names.push(config_entry(part)),
         Command::Intention(part) => names.push(intention(part)),
@@ -308,6 +315,7 @@ fn golden_file_covers_every_command_variant() {
         ACL,
         CLAIM,
         PREPARED_QUERY,
+        HOLDER,
         OBSERVED_CALLS,
         REPLICATION,
         OPERATIONS,

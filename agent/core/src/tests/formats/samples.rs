@@ -127,7 +127,22 @@ pub(super) fn all_commands() -> Vec<Command> {
     script.commands.push(Command::SetSecurityProfile(from_json(
         json!({"Profile": "strict", "Except": ["entry-share"], "MeshGateways": ["border"]}),
     )));
+    push_holder_samples(&mut script);
     script.commands
+}
+
+fn push_holder_samples(script: &mut SampleCommandList) {
+    let holder = |id: u64, kind, cause: Option<&str>| json!({"id": id, "kind": kind, "services": ["web"], "until": 900, "cause": cause, "version": 1});
+    let commands = [
+        json!({"Record": holder(1, json!({"Token": {"accessor": "first", "fingerprint": 7}}), None)}),
+        json!({"Merge": [
+            holder(2, json!("Pod"), Some("ended")),
+            holder(3, json!({"Certificate": {"serial": "03"}}), Some("manual")),
+            holder(4, json!({"Intermediate": {"datacenter": "dc2", "subject_der": [48, 0]}}), None),
+        ]}),
+        json!({"DeleteTokens": {"deletion": {"DeleteTokens": ["third"]}, "cause": "deleted", "now": 800}}),
+    ];
+    script.commands.extend(commands.map(|it| Command::Holder(serde_json::from_value(it).unwrap())));
 }
 
 fn push_primary_reset_samples(script: &mut SampleCommandList) {

@@ -22,7 +22,9 @@ use lictor_core::{
 use lictor_runtime::pool;
 use lictor_server::acl_validation::parse_selector;
 
-use super::{propose, require_acls_enabled, store_acl_object, token, up_to_date_state};
+use super::{
+    Cause, propose_deletion, require_acls_enabled, store_acl_object, token, up_to_date_state,
+};
 use crate::{
     RequestExt, ResponseExt,
     endpoints::{Context, HttpError, Request, Response},
@@ -132,6 +134,7 @@ pub(crate) async fn logout(cx: Context, _: Request) -> Result<Response, HttpErro
     if token.is_none_or(|stored| stored.token.auth_method.is_empty()) {
         return Err(HttpError::NoLogin);
     }
-    propose(&cx, AclCommand::DeleteTokens(vec![accessor.to_string()])).await?;
+    propose_deletion(&cx, AclCommand::DeleteTokens(vec![accessor.to_string()]), Cause::Ended)
+        .await?;
     Response::json(&true)
 }

@@ -9,9 +9,15 @@ use std::collections::BTreeMap;
 use lictor_api::{
     NodeName,
     contract::{META_POD_UID, META_SYNTHETIC_NODE},
-    types::catalog::{DeregisterRequest, NodeService, RegisterRequest, ServiceKind},
+    types::{
+        catalog::{DeregisterRequest, NodeService, RegisterRequest, ServiceKind},
+        security::Rule,
+    },
 };
-use lictor_core::{acl::Access, state::State};
+use lictor_core::{
+    acl::{Access, Caller},
+    state::State,
+};
 
 /// Returns the permissions that a registration requires.
 pub(super) fn registration_permissions<'a>(
@@ -48,6 +54,25 @@ pub(super) fn registration_permissions<'a>(
         touched.push(node_write_permission(state, node, &request.node_meta));
     }
     touched
+}
+
+/// Returns whether a node's owner updates an instance's health, as an agent does after the
+/// deletion of the service's token. The owner could also deregister that instance.
+pub(super) fn is_check_update_by_node(
+    state: &State,
+    request: &RegisterRequest,
+    caller: &Caller,
+) -> bool {
+    let (node, Some(check), None, []) =
+        (&request.node, &request.check, &request.service, &request.checks[..])
+    else {
+        return false;
+    };
+    state.cluster.security.enforces(Rule::TokenRevocation)
+        && check.node.eq_ignore_ascii_case(node)
+        && state.catalog.is_health_update(node, check)
+        && !is_pod_instance(state, node, &check.service_id)
+        && caller.may(&node_write_permission(state, node, &request.node_meta))
 }
 
 /// Returns whether a registration creates or changes its node. Also returns true for a synthetic

@@ -13,7 +13,10 @@ use lictor_mesh::security::{check_instance, check_node};
 
 use super::{
     Context, HttpError, Request, Response,
-    access::{deregistration_permissions, node_write_permission, registration_permissions},
+    access::{
+        deregistration_permissions, is_check_update_by_node, node_write_permission,
+        registration_permissions,
+    },
     names, rename,
 };
 use crate::{RequestExt, ResponseExt};
@@ -45,9 +48,12 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
         false => cx.state_for_authorization().await?,
     };
     names::check_registration(&state, &registration)?;
-    registration_permissions(&state, &registration)
+    let authorized = registration_permissions(&state, &registration)
         .iter()
-        .try_for_each(|access| cx.authorize(access))?;
+        .try_for_each(|access| cx.authorize(access));
+    if authorized.is_err() && !is_check_update_by_node(&state, &registration, &cx.caller()?) {
+        authorized?;
+    }
     let RegisterRequest { node, address, service, skip_node_update, .. } = &registration;
     let address =
         if *skip_node_update && state.catalog.node(node).is_some() { "" } else { address };

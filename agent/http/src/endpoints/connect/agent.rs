@@ -3,11 +3,13 @@
 use lictor_api::{
     ServiceName, SpiffeId,
     default_policy::{DEFAULT_POLICY_KEY, DefaultPolicy},
+    holder::parse_serial,
     query::QueryMeta,
     types::connect::{AuthorizeRequest, AuthorizeResponse},
 };
 use lictor_core::acl::Access;
 use lictor_mesh::{intention, security};
+use lictor_server::ca::revocation::is_revoked;
 
 use super::super::{Context, HttpError, Request, Response};
 use crate::{RequestExt, ResponseExt};
@@ -29,7 +31,9 @@ pub(crate) async fn get_leaf_certificate(
         || cx.enforce(|it| security::check_certificate(&cx.agent.store.snapshot(), it, service));
     enforce()?;
     let wait = cx.wait(options.wait);
-    let leaf = authority.service_leaf_certificate(service, options.index, wait).await?;
+    let leaf = authority
+        .service_leaf_certificate(service, cx.token()?.as_deref(), options.index, wait)
+        .await?;
     // Authorize again, because permissions may have changed while the request was blocked.
     cx.authorize(&Access::Leaf { service })?;
     if options.index > 0 {
@@ -67,6 +71,10 @@ pub(crate) async fn authorize(cx: Context, request: Request) -> Result<Response,
     let state = cx.server()?.store().snapshot();
     cx.agent.require_intentions(&state)?;
     cx.agent.require_rebuilt(&state)?;
+    if parse_serial(&asked.client_cert_serial).is_some_and(|it| is_revoked(&state, source, &it)) {
+        let reason = "The client's certificate is revoked".to_owned();
+        return Response::json(&AuthorizeResponse { authorized: false, reason });
+    }
     let decision = intention::decide(&state, source, &asked.target, default_allow);
     Response::json(&AuthorizeResponse { authorized: decision.allow, reason: decision.reason })
 }

@@ -1,6 +1,6 @@
 //! Compares the proxies that have reported with those in the catalog.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use lictor_api::{
     names::fold,
@@ -41,6 +41,9 @@ pub(super) fn describe(
         ENVOY_ROUNDS_LEVEL.. => ProxyProblemCode::Disconnected,
         _ => ProxyProblemCode::Unconfirmed,
     };
+    let withdrawn = problems.iter().filter(|it| it.code == ProxyProblemCode::AccessWithdrawn);
+    let withdrawn: HashSet<_> =
+        withdrawn.map(|it| (it.service.clone(), it.node.clone(), it.proxy_id.clone())).collect();
     let mut reporters = Reporters::new(reporting);
     for proxy in state.catalog.instances() {
         let Some(service) = proxy.service.proxy_identity() else { continue };
@@ -48,7 +51,7 @@ pub(super) fn describe(
             (reporters.take(&proxy, service), proxy.status == CheckStatus::Critical);
         let names =
             || (service.to_owned(), proxy.node.name.to_string(), proxy.service.id.to_string());
-        if reporter.is_none() && !is_critical {
+        if reporter.is_none() && !is_critical && !withdrawn.contains(&names()) {
             let (service, node, proxy_id) = names();
             problems.push(ProxyProblem { service, node, proxy_id, ..ProxyProblem::new(silence) });
         }

@@ -111,3 +111,31 @@ impl TestStream {
         self.encoder.encode(Some(config), upstreams, index).map(|it| it.to_message().unwrap())
     }
 }
+
+#[test]
+fn new_revocation_is_sent_alone() {
+    use lictor_api::{holder::HolderId, types::revocation::Cause};
+    use lictor_core::{
+        fsm::HolderCommand,
+        state::holder::{Holder, HolderKind},
+    };
+    let (mut state, mut stream) = (state_with_ca(), TestStream::default());
+    for ids in [1..10_000, 0..1] {
+        let kind = HolderKind::Token { accessor: String::new(), fingerprint: 0 };
+        let holders = ids.clone().map(|id| Holder {
+            cause: Some(Cause::Deleted),
+            ..Holder::new(HolderId(id), kind.clone(), 9).for_service("web")
+        });
+        apply(&mut state, HolderCommand::Merge(holders.collect()).into());
+        let compiled =
+            stream.compile(&state, &mut WatchSet::default(), Subject::Service("db"), TEST_OPTIONS);
+        let update = stream.encode(compiled.unwrap(), 0).unwrap();
+        let revocations = vec![v1::Revocation {
+            service: "web".into(),
+            revoked: ids.collect(),
+            reinstated: Vec::new(),
+        }];
+        assert_eq!(update.revocations, revocations);
+        assert!(update.snapshot || update == WatchResponse { revocations, ..<_>::default() });
+    }
+}
