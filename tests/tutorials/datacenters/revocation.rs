@@ -67,7 +67,13 @@ fn check_revocations(is_envoy: bool) {
     assert!(db.run(&dc1, "acl token delete").contains("db-sidecar-proxy"));
     wait_until("the refusal of a revoked upstream", || !web.reaches_db());
     assert!(other.connect(&proxies[0]).is_some(), "the grace period still runs");
-    wait_until("all revocations", || dc3.get("/v1/connect/ca/revocations")["Total"] == 6);
+    wait_until("all revocations", || {
+        let list = dc3.get("/v1/connect/ca/revocations");
+        let rows = list["Revocations"].as_array().unwrap();
+        let count = |kind: &str| rows.iter().filter(|it| it["Kind"] == kind).count();
+        // A secondary that repeats its first request gets several intermediates.
+        (count("token"), count("certificate")) == (4, 1) && count("intermediate") > 0
+    });
 }
 
 #[test]
