@@ -16,7 +16,7 @@ pub struct RevokeCommand {
     #[arg(long)]
     serial: Option<String>,
     /// Revoke the intermediates of this secondary datacenter, and all certificates under them
-    #[arg(long, value_name = "DATACENTER")]
+    #[arg(long)]
     intermediates_of: Option<String>,
     #[command(flatten)]
     api: ApiFlags,

@@ -18,12 +18,13 @@ const SOURCE_WRAPPED_LINE_LENGTH: usize = 80;
 
 /// Placeholders for flag values in the help, such as `DIR` in `-data-dir DIR`. Each element holds a
 /// placeholder and the suffixes of the flag names that use it. The first matching element applies.
-const VALUE_PLACEHOLDERS: [(&str, &[&str]); 9] = [
+const VALUE_PLACEHOLDERS: [(&str, &[&str]); 10] = [
     ("FIELDS", &["append-filename"]),
     ("FILE", &["backup", "filename", "client-cert", "client-key"]),
     ("DIR", &["ca-path"]),
     ("KEY", &["encrypt", "install", "remove", "use"]),
     ("SERVICE", &["sidecar-for"]),
+    ("DATACENTER", &["intermediates-of"]),
     ("CIDR", &["cidrs", "http-from"]),
     ("ADDRESS", &["addr", "address", "advertise", "bind", "client", "join", "listen", "recursor"]),
     ("DURATION", &["interval", "stale", "threshold", "time", "timeout", "ttl", "wait", "repl"]),
