@@ -273,6 +273,13 @@ fn discovery(kind: DiscoveryType) -> Option<ClusterDiscoveryType> {
     Some(ClusterDiscoveryType::Type(kind.into()))
 }
 
+/// Keeps the addresses of a [`fixed`] cluster while its host name has none.
+pub(crate) fn keep_last_addresses(cluster: &mut envoy::Cluster) {
+    if cluster.cluster_discovery_type == discovery(DiscoveryType::StrictDns) {
+        cluster.cluster_discovery_type = discovery(DiscoveryType::LogicalDns);
+    }
+}
+
 fn resolve_host_names(cluster: &mut envoy::Cluster) {
     cluster.cluster_discovery_type = discovery(DiscoveryType::StrictDns);
     cluster.dns_lookup_family = DnsLookupFamily::V4Preferred.into();

@@ -17,7 +17,9 @@ use crate::rig::{
 #[test]
 #[ignore = "needs nginx, pip3 and a download of Envoy"]
 fn each_provider_follows_only_its_own_keys() {
-    let pair = start_with_envoy_destination(Mesh::start("http"), SUPPORTED_ENVOY_VERSIONS[0]);
+    let mut mesh = Mesh::start("http");
+    mesh.envoy_flags = &["--drain-time-s", "1"];
+    let pair = start_with_envoy_destination(mesh, SUPPORTED_ENVOY_VERSIONS[0]);
     let (dir, [old, new]) = (pair.mesh.agent.dir(), [(); 2].map(|()| TokenIssuer::generate()));
     let (key_server, [.., port]) = start_nginx(dir);
     let file = dir.join("nginx/files/keys.json");
@@ -36,11 +38,11 @@ fn each_provider_follows_only_its_own_keys() {
         pair.mesh.write_entry("jwt-provider", name, json!({ "JSONWebKeySet": keys }));
         json!({ "Action": "allow", "HTTP": { "PathExact": format!("/{name}") }, "JWT": { "Providers": [{ "Name": name }] } })
     });
-    pair.mesh.write_entry(
-        "service-intentions",
-        "api",
-        json!({ "Sources": [{ "Name": CALLER, "Permissions": permissions }] }),
-    );
+    let set_other_caller = |action: &str| {
+        let sources = json!([{ "Name": CALLER, "Permissions": permissions }, { "Name": "other", "Action": action }]);
+        pair.mesh.write_entry("service-intentions", "api", json!({ "Sources": sources }));
+    };
+    set_other_caller("allow");
     // Each signature differs, so Envoy has not cached the token.
     let accepting = |issuer: &TokenIssuer| {
         let token = format!("authorization: Bearer {}", issuer.sign(&json!({})));
@@ -73,6 +75,18 @@ fn each_provider_follows_only_its_own_keys() {
     let keys = &providers[0].1;
     pair.mesh.write_entry("jwt-provider", "misnamed", json!({ "JSONWebKeySet": keys }));
     eventually("the edit", || (accepting(&new) == ["file", "misnamed"]).then_some(()));
+    assert_eq!(accepting(&old), ["remote"]);
+
+    // A lost caller replaces the listener, and with it all filters.
+    let counter =
+        |name: &str| pair.mesh.admin_of("api-1").outcome(&format!("GET /stats?filter={name}"), &[]);
+    let before = counter("listener_create_success");
+    set_other_caller("deny");
+    eventually("the end of the drain", || {
+        (counter("listener_create_success") != before
+            && counter("total_listeners_draining").ends_with(": 0\n"))
+        .then_some(())
+    });
     assert_eq!(accepting(&old), ["remote"]);
     let findings = pair.mesh.expect_output("doctor", 1, &["missing.json"]);
     assert!(!findings.contains("provider remote"), "a wrong signature is reported: {findings}");

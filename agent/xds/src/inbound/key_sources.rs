@@ -31,6 +31,8 @@ pub(crate) const KEY_CLUSTER_PREFIX: &str = "jwt-provider:";
 /// COMPAT: the end of a key cluster's name in version 127823c5, and still in Envoy's metrics.
 const LEGACY_CLUSTER_SUFFIX: &str = ":keys";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Envoy's default for `CacheDuration`.
+const DEFAULT_LIFETIME_MS: u64 = 600_000;
 /// The root certificates on Debian, Ubuntu, Alpine and in Envoy's image. Envoy has no default, and
 /// verifies nothing without a file.
 const SYSTEM_ROOTS: &str = "/etc/ssl/certs/ca-certificates.crt";
@@ -87,8 +89,17 @@ pub(super) fn translate(
     let server = Content::new(key_set_cluster("", remote)?.encode_to_vec()).version;
     let cluster_name = format!("{KEY_CLUSTER_PREFIX}{name}:{server}");
     let mut refresh_cluster = key_set_cluster(refresh_name, remote)?;
+    let lifetime =
+        Some(remote.cache_duration_ms).filter(|it| *it > 0).unwrap_or(DEFAULT_LIFETIME_MS);
+    // The script passes a download on at the next refresh, so keys last for two intervals.
+    let interval = (if can_refresh { lifetime / 2 } else { lifetime }).max(MIN_REFRESH_INTERVAL_MS);
     if can_refresh {
-        cluster::set_http_filter(&mut refresh_cluster, "key-sets", scripts::key_set_filter());
+        let timeout = or_default(remote.request_timeout_ms);
+        let max_pause = Duration::from_millis(interval) + DEFAULT_TIMEOUT;
+        let script = scripts::key_set_filter(refresh_name, max_pause, timeout, remote.max_retries);
+        cluster::set_http_filter(&mut refresh_cluster, "key-sets", script);
+        // The script runs only if the cluster has a host.
+        cluster::keep_last_addresses(&mut refresh_cluster);
     }
     for cluster in [key_set_cluster(&cluster_name, remote)?, refresh_cluster] {
         let cluster = Cluster { alt_stat_name: legacy_key_cluster(name), ..cluster };
@@ -98,12 +109,11 @@ pub(super) fn translate(
         });
     }
     let on_demand = download(remote, &cluster_name, false);
-    let lifetime = Some(remote.cache_duration_ms).filter(|it| *it > 0);
     let background = RemoteJwks {
-        cache_duration: lifetime.and_then(|it| millis(it.max(MIN_REFRESH_INTERVAL_MS))),
+        cache_duration: millis(interval),
         ..download(remote, refresh_name, can_refresh)
     };
-    let cache_duration = millis(lifetime.unwrap_or(u64::MAX).min(UNKNOWN_KEY_INTERVAL_MS));
+    let cache_duration = millis(lifetime.min(UNKNOWN_KEY_INTERVAL_MS));
     let recent = RemoteJwks { cache_duration, ..on_demand.clone() };
     Some((JwksSourceSpecifier::RemoteJwks(on_demand), Some(RefreshedKeys { background, recent })))
 }

@@ -3,7 +3,7 @@
 //!
 //! INVARIANT: users' text enters a script only through [`quote`].
 
-use std::fmt::Write as _;
+use std::{fmt::Write as _, time::Duration};
 
 use envoy_types::pb::{
     envoy::{config::core::v3::data_source::Specifier, extensions::filters::http::lua::v3::Lua},
@@ -27,6 +27,7 @@ pub(super) const TOKENS: &str = "lictor.tokens";
 pub(super) const TOKENS_ARE_PREPARED: &str = "prepared";
 const TOKEN_HEADER_PREFIX: &str = "x-lictor-jwt-";
 const LIBRARY: &str = include_str!("scripts.lua");
+const KEY_SETS: &str = include_str!("key_sets.lua");
 const KEY_REPORTS: &str = include_str!("key_reports.lua");
 
 /// Returns the headers that pass a provider's first and second token to the JWT filter. The filter
@@ -71,9 +72,16 @@ pub(super) fn translate(needed: &Prerequisites, report_ticket: &str) -> [Option<
     [before, has_providers.then(|| script("envoy_on_request = Finish(providers)".to_owned()))]
 }
 
-/// Returns the filter for the responses of a key server.
-pub(super) fn key_set_filter() -> Any {
-    filter(include_str!("key_sets.lua").to_owned())
+/// Returns the filter for the background downloads through `cluster`.
+pub(super) fn key_set_filter(
+    cluster: &str,
+    max_pause: Duration,
+    timeout: Duration,
+    retries: u32,
+) -> Any {
+    let [max_pause, timeout] = [max_pause, timeout].map(|it| it.as_millis().min(i32::MAX as u128));
+    let arguments = format!("{}, {max_pause}, {timeout}, {retries}", quote(cluster));
+    filter(format!("{KEY_SETS}\nenvoy_on_request, envoy_on_response = KeepKeys({arguments})\n"))
 }
 
 fn filter(source: String) -> Any {
