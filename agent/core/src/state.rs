@@ -50,7 +50,7 @@ pub use replication::{Replication, ReplicationMode};
 pub use restore::RestoreBuffer;
 pub use service_route::ServiceRoutes;
 pub use session::Sessions;
-pub use usage::Usage;
+pub use usage::{Stored, Usage};
 pub use watch::{Topic, WatchSet};
 
 use std::sync::Arc;

@@ -4,10 +4,12 @@
 //! whole. Concurrent writes are each checked against the same earlier state, so together they can
 //! exceed a quota by their own size. A server's own registrations bypass this check.
 
+use lictor_api::types::security::{Rule, Violation};
 use lictor_config::runtime::Quotas;
 use lictor_core::{
+    acl::Caller,
     fsm::{self, Command, KvCommand, catalog::check_duplicated_tags_limit},
-    state::{State, watch::ChangedTopics},
+    state::{State, Stored, watch::ChangedTopics},
 };
 
 /// Error for a command that would exceed a quota. The command was not applied.
@@ -23,54 +25,61 @@ pub struct QuotaExceeded {
     would_be: usize,
 }
 
+/// A write into the last tenth of a quota. That reserve is for tokens with at most a tenth of it.
+pub(super) struct ReserveUse {
+    after: Box<State>,
+    kind: Stored,
+    key: &'static str,
+    share: usize,
+}
+
+impl ReserveUse {
+    pub(super) fn check(&self, caller: &Caller) -> Option<Violation> {
+        let Self { after, kind, key, share } = self;
+        after.exceeds_share(caller, *kind, *share).then(|| {
+            let problem = format!("limits.quotas.{key} is over 90 % used, and the data of one token exceeds its share of {share}");
+            after.cluster.security.violation(Rule::QuotaShare, "", problem)
+        })
+    }
+}
+
 /// Checks that a command does not grow usage beyond `quotas`. Commands that reduce usage always
 /// pass.
 pub(super) fn check_quotas(
     state: &State,
     command: &Command,
     quotas: &Quotas,
-) -> Result<(), QuotaExceeded> {
+) -> Result<Vec<ReserveUse>, QuotaExceeded> {
     if *quotas == Quotas::default() || !may_grow(command) {
-        return Ok(());
+        return Ok(Vec::new());
     }
     // Skip the quota check for a command that exceeds the tag limits. The server rejects that
     // command anyway, and applying it to a copy of the state would use excessive memory.
     if check_duplicated_tags_limit(state, command).is_err() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let (mut tried, index) = (state.clone(), state.raft_index() + 1);
     fsm::apply(&mut tried, index, command.clone(), &mut ChangedTopics::default());
-    let (before, after) = (state.usage(), tried.usage());
-    for (key, what, quota, before, would_be) in [
-        ("kv_bytes", "the KV store", quotas.kv_bytes, before.kv_bytes, after.kv_bytes),
-        (
-            "nodes",
-            "the number of nodes (one per 4 KiB)",
-            quotas.nodes,
-            before.weighted_nodes,
-            after.weighted_nodes,
-        ),
-        (
-            "services",
-            "the number of instances (one per 4 KiB)",
-            quotas.services,
-            before.weighted_services,
-            after.weighted_services,
-        ),
-        (
-            "checks",
-            "the number of checks (one per 4 KiB)",
-            quotas.checks,
-            before.weighted_checks,
-            after.weighted_checks,
-        ),
-        ("sessions", "the number of sessions", quotas.sessions, before.sessions, after.sessions),
+    let mut reserves = Vec::new();
+    for (kind, key, what, quota) in [
+        (Stored::KvBytes, "kv_bytes", "the KV store", quotas.kv_bytes),
+        (Stored::Nodes, "nodes", "the number of nodes (one per 4 KiB)", quotas.nodes),
+        (Stored::Services, "services", "the number of instances (one per 4 KiB)", quotas.services),
+        (Stored::Checks, "checks", "the number of checks (one per 4 KiB)", quotas.checks),
+        (Stored::Sessions, "sessions", "the number of sessions", quotas.sessions),
     ] {
-        if quota != 0 && would_be > quota && would_be > before {
+        let (would_be, share) = (tried.usage().of(kind), quota / 10);
+        if quota == 0 || would_be <= state.usage().of(kind) {
+            continue;
+        }
+        if would_be > quota {
             return Err(QuotaExceeded { key, what, quota, would_be });
         }
+        if would_be > quota - share {
+            reserves.push(ReserveUse { after: Box::new(tried.clone()), kind, key, share });
+        }
     }
-    Ok(())
+    Ok(reserves)
 }
 
 /// Returns whether the command can increase the storage usage that quotas limit.

@@ -214,7 +214,10 @@ impl Context {
         // block pod registration.
         if !matches!(self.caller.principal(), Principal::Operator) {
             let quotas = self.agent.config.load().limits.quotas;
-            quota::check_quotas(&server.store().snapshot(), &command, &quotas)?;
+            for reserve in quota::check_quotas(&server.store().snapshot(), &command, &quotas)? {
+                let check = || self.enforce(|caller| Vec::from_iter(reserve.check(caller)));
+                lictor_runtime::pool::run(check).await?;
+            }
         }
         Ok(server.commit(command).await?)
     }

@@ -73,6 +73,8 @@ rules! {
         "remove that target, or let its owner create an allow intention from the forwarding service";
     MeshGateways = "mesh-gateways", Strict,
         "add the name to security.mesh_gateways on the servers, or give its token 'mesh:write'";
+    QuotaShare = "quota-share", Strict,
+        "delete unused data, or raise the quota on the servers";
     RequiredAuthorization = "required-authorization", Strict,
         "keep the stored extension in the entry, or use a token that may write the service's intentions";
     ReservedSuffix = "reserved-suffix", Strict,

@@ -4,9 +4,10 @@ mod fixture;
 mod random_writes;
 
 use lictor_api::types::security::Profile;
+use lictor_config::runtime::Quotas;
 use serde_json::{Value, json};
 
-use self::fixture::{SharedMesh, Write, direct_proxy, entry, proxy, registrations};
+use self::fixture::{SharedMesh, Write, direct_proxy, entry, on_node, proxy, registrations};
 use super::acl::ROOT_TOKEN;
 
 fn request(line: &str) -> Write {
@@ -145,4 +146,50 @@ async fn entries_of_one_token_have_a_share() {
     }
     mesh.expect(&mesh.blog, &large(20), None).await;
     mesh.agent.stop().await;
+}
+
+#[tokio::test]
+async fn one_token_cannot_use_up_a_quota() {
+    fn register(body: Value) -> Write {
+        ("PUT /v1/catalog/register".to_owned(), body)
+    }
+    let writes: [fn(&str, &str) -> Write; 5] = [
+        |_, name| (format!("PUT /v1/kv/{name}"), "x".repeat(900).into()),
+        |team, name| on_node(team, &json!({"Service": name})),
+        |team, name| {
+            register(
+                json!({"Node": team, "SkipNodeUpdate": true, "Check": {"CheckID": name, "Name": name}}),
+            )
+        },
+        |_, name| register(json!({"Node": name, "Address": "192.0.2.1"})),
+        |team, _| ("PUT /v1/session/create".to_owned(), json!({"Node": team, "NodeChecks": []})),
+    ];
+    let quotas = Quotas { kv_bytes: 30_000, nodes: 30, services: 30, checks: 30, sessions: 30 };
+    for profile in [Profile::Consul, Profile::Strict] {
+        let mesh = SharedMesh::with_quotas(profile, &[], quotas).await;
+        let rules = |team| {
+            ["key", "service", "node", "session"]
+                .map(|it| format!("{it}_prefix {team:?} {{ policy = \"write\" }}\n"))
+                .concat()
+        };
+        let large = mesh.agent.create_token_with_rules("large", &rules("large")).await;
+        let small = mesh.agent.create_token_with_rules("small", &rules("small")).await;
+        for write in writes {
+            let mut count = 0;
+            let refusal = loop {
+                let response = mesh.send(&large, &write("large", &format!("large-{count}"))).await;
+                count += 1;
+                if response.status != 200 || count > 30 {
+                    break response.text().to_string();
+                }
+            };
+            assert!(count > 15 && refusal.contains("limits.quotas"), "{count}: {refusal}");
+            assert_eq!(refusal.contains("quota-share"), profile == Profile::Strict);
+            if profile == Profile::Strict {
+                mesh.expect(&small, &write("small", "small-1"), None).await;
+                mesh.expect(ROOT_TOKEN, &write("large", "large-root"), None).await;
+            }
+        }
+        mesh.agent.stop().await;
+    }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lictor_api::types::security::{Profile, SecuritySettings};
-use lictor_config::source::Secret;
+use lictor_config::{runtime::Quotas, source::Secret};
 use lictor_core::state::Topic;
 use serde_json::{Value, json};
 
@@ -34,10 +34,15 @@ pub(super) struct SharedMesh {
 
 impl SharedMesh {
     pub(super) async fn start(profile: Profile, except: &[&str]) -> Self {
+        Self::with_quotas(profile, except, Quotas::default()).await
+    }
+
+    pub(super) async fn with_quotas(profile: Profile, except: &[&str], quotas: Quotas) -> Self {
         let except = except.iter().copied().map(String::from).collect();
         let agent = TestAgent::start_with(|config| {
             (config.acl.enabled, config.acl.default_allow) = (true, false);
             config.acl.initial_management = Some(Secret::new(ROOT_TOKEN.to_owned()));
+            config.limits.quotas = quotas;
             config.security = Some(SecuritySettings { profile, except, ..<_>::default() });
         })
         .await;
