@@ -80,12 +80,7 @@ pub(super) fn apply(
             };
             // A token without a row gets one too. A secondary may not have reported it yet.
             for token in before.tokens_missing_from(&state.acl) {
-                merge(
-                    state,
-                    change,
-                    &Holder { cause: Some(cause), ..Holder::of_token(&token, until) },
-                    0,
-                );
+                merge(state, change, &Holder::of_token(&token, until).deleted(cause, now), 0);
             }
             response
         }
@@ -173,8 +168,10 @@ fn needs_extension(state: &State, holder: &Holder, now: u64) -> bool {
 
 /// Returns whether `holder` is a revoked token that still exists.
 pub fn is_blocked_token(state: &State, holder: &Holder) -> bool {
-    let (HolderKind::Token { accessor, .. }, Some(_)) = (&holder.kind, holder.cause) else {
-        return false;
-    };
+    holder.cause.is_some() && is_existing_token(state, holder)
+}
+
+pub fn is_existing_token(state: &State, holder: &Holder) -> bool {
+    let HolderKind::Token { accessor, .. } = &holder.kind else { return false };
     state.acl.token(accessor).is_some_and(|it| it.holder_id() == holder.id)
 }

@@ -30,6 +30,16 @@ pub struct Holder {
     pub cause: Option<Cause>,
     /// Counts the changes of a pod's status.
     pub version: u32,
+    /// Set for a token that all datacenters share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub global: Option<GlobalToken>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct GlobalToken {
+    pub create_time: String,
+    /// The Unix time of its deletion, or 0.
+    pub deleted_at: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,13 +71,27 @@ impl StoredToken {
 
 impl Holder {
     pub fn new(id: HolderId, kind: HolderKind, until: u64) -> Self {
-        Self { id, kind, services: Vec::new(), until, cause: None, version: 0 }
+        Self { id, kind, services: Vec::new(), until, cause: None, version: 0, global: None }
     }
 
     pub fn of_token(stored: &StoredToken, until: u64) -> Self {
         let (accessor, fingerprint) =
             (stored.token.accessor_id.clone(), fingerprint(&stored.secret_hash));
-        Self::new(stored.holder_id(), HolderKind::Token { accessor, fingerprint }, until)
+        let global = (!stored.token.local)
+            .then(|| GlobalToken { create_time: stored.token.create_time.clone(), deleted_at: 0 });
+        Self {
+            global,
+            ..Self::new(stored.holder_id(), HolderKind::Token { accessor, fingerprint }, until)
+        }
+    }
+
+    #[must_use]
+    pub fn deleted(self, cause: Cause, deleted_at: u64) -> Self {
+        Self {
+            cause: Some(cause),
+            global: self.global.map(|it| GlobalToken { deleted_at, ..it }),
+            ..self
+        }
     }
 
     #[must_use]
@@ -103,7 +127,8 @@ impl Holder {
             .kind
             .clone();
         let (until, cause) = (self.until.max(other.until), self.cause.max(other.cause));
-        let merged = Self { kind, services, until, cause, ..*self };
+        let global = self.global.as_ref().max(other.global.as_ref()).cloned();
+        let merged = Self { kind, services, until, cause, global, ..*self };
         if merged.services.len() > MAX_SERVICES || merged.covers(ANY) {
             merged.for_service(ANY)
         } else {

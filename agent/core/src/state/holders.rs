@@ -24,8 +24,8 @@ pub const SERVICE_SHARE: usize = 100;
 const MAX_ROWS: usize = 250_000;
 /// Limits the rows for all services, which every TLS context of every Envoy gets.
 const MAX_UNSCOPED_ROWS: usize = 4096;
-/// Limits the deleted tokens without a known certificate.
-const MAX_TOMBSTONES: usize = 100_000;
+/// Limits the deleted tokens without a known certificate. Local and global ones count separately.
+pub const MAX_TOMBSTONES: usize = 50_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HolderRow {
@@ -54,6 +54,8 @@ pub struct Holders {
     revoked_secrets: OrdSet<(u64, HolderId)>,
     rows_by_service: OrdMap<Folded<ServiceName>, usize>,
     tombstones: usize,
+    /// A secondary may still report certificates for these. The oldest deletion comes first.
+    global_tombstones: OrdSet<(u64, HolderId)>,
 }
 
 impl Revoked {
@@ -123,10 +125,23 @@ impl Holders {
         self.rows_by_service.iter().max_by_key(|it| it.1)
     }
 
+    /// Returns the Unix time up to which the tombstones of global tokens may have been evicted.
+    /// The newer tombstones expire later, so their number stays high while an evicted one matters.
+    pub fn evicted_until(&self) -> Option<u64> {
+        let oldest = self.global_tombstones.get_min()?;
+        (self.global_tombstones.len() > MAX_TOMBSTONES / 2).then_some(oldest.0)
+    }
+
     /// Returns the row's holder after merging `incoming`, or `None` if that changes nothing.
     pub fn after_merge(&self, incoming: &Holder) -> Option<Holder> {
         let Some(old) = self.rows.get(&incoming.key()) else {
-            let has_room = !incoming.services.is_empty() || self.tombstones < MAX_TOMBSTONES;
+            let global = &self.global_tombstones;
+            let has_room = match global_tombstone(incoming) {
+                Some(new) => global.len() < MAX_TOMBSTONES || global.get_min() < Some(&new),
+                None => {
+                    !incoming.services.is_empty() || self.tombstones - global.len() < MAX_TOMBSTONES
+                }
+            };
             return has_room.then(|| incoming.merged(incoming));
         };
         let mut merged = old.holder.merged(incoming);
@@ -153,6 +168,11 @@ impl Holders {
             touch(change, &holder);
         }
         self.replace(&key, Some(Arc::new(HolderRow { holder, confirmed_at, withdrawn_at })));
+        if self.global_tombstones.len() > MAX_TOMBSTONES
+            && let Some(&(_, oldest)) = self.global_tombstones.get_min()
+        {
+            self.replace(&(oldest, None), None);
+        }
     }
 
     pub(crate) fn remove(&mut self, change: &mut Change<'_>, holder: &Holder) {
@@ -172,6 +192,7 @@ impl Holders {
 
     fn index(&mut self, HolderRow { holder, withdrawn_at, .. }: &HolderRow) {
         self.tombstones += usize::from(holder.services.is_empty());
+        self.global_tombstones.extend(global_tombstone(holder));
         for service in &holder.services {
             *self.rows_by_service.entry(service.clone()).or_default() += 1;
             if is_sent_to_all(holder) {
@@ -196,6 +217,9 @@ impl Holders {
 
     fn unindex(&mut self, holder: &Holder) {
         self.tombstones -= usize::from(holder.services.is_empty());
+        if let Some(tombstone) = global_tombstone(holder) {
+            self.global_tombstones.remove(&tombstone);
+        }
         for service in &holder.services {
             if let Some(count @ 2..) = self.rows_by_service.remove(service) {
                 self.rows_by_service.insert(service.clone(), count - 1);
@@ -215,6 +239,10 @@ impl Holders {
             HolderKind::Pod | HolderKind::Certificate { .. } => {}
         }
     }
+}
+
+fn global_tombstone(holder: &Holder) -> Option<(u64, HolderId)> {
+    holder.services.is_empty().then_some((holder.global.as_ref()?.deleted_at, holder.id))
 }
 
 fn is_sent_to_all(holder: &Holder) -> bool {

@@ -5,7 +5,7 @@ use lictor_api::server::v1::{HoldersRequest, HoldersResponse};
 use lictor_core::{feature_level::HOLDERS_LEVEL, state::holder::Holder};
 use lictor_runtime::accept::Slot;
 use lictor_server::replication::holders::{
-    BATCH_ROWS, Changes, HEARTBEAT_INTERVAL, decode, encode,
+    BATCH_ROWS, Changes, HEARTBEAT_INTERVAL, decode, encode, revoke_late_reports,
 };
 use lictor_transport::listener::Caller;
 use tokio::time::{Instant, sleep_until};
@@ -55,7 +55,9 @@ impl Replication {
     ) -> ResponseFuture<'_, HoldersResponse> {
         Box::pin(async move {
             self.authorize_exchange(require_server(&request)?, request.get_ref()).await?;
-            let merged = self.server.merge_holders(decode(&request.get_ref().holders)?).await;
+            let mut holders = decode(&request.get_ref().holders)?;
+            revoke_late_reports(&self.server.store().snapshot(), &mut holders);
+            let merged = self.server.merge_holders(holders).await;
             merged.map_err(|error| Status::aborted(error.to_string()))?;
             Ok(Response::new(HoldersResponse::default()))
         })

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use lictor_api::{
     server::{PROTOCOL_VERSION, v1},
-    types::security::ServerProblem,
+    types::{revocation::Cause, security::ServerProblem},
 };
 use lictor_cluster::primary::ProbedServer;
 use lictor_core::{
     feature_level::HOLDERS_LEVEL,
-    fsm::HolderCommand,
+    fsm::{HolderCommand, holder::is_existing_token},
     msgpack,
     state::{
         State, Topic, WatchSet, changed_keys,
@@ -71,6 +71,23 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<Holder>, Status> {
     holders.ok_or_else(|| {
         Status::unimplemented("the list of certificate holders has an unknown format")
     })
+}
+
+/// Revokes the tokens that a secondary reports only after the eviction of their tombstones.
+/// `state` is the primary's. A token that is newer than all evictions may be lost in a restore.
+pub fn revoke_late_reports(state: &State, reported: &mut [Holder]) {
+    let Some(evicted_until) = state.holders.evicted_until() else { return };
+    for holder in reported.iter_mut().filter(|it| state.holders.get(it.id).is_none()) {
+        let created = holder
+            .global
+            .as_ref()
+            .map(|it| it.create_time.parse::<jiff::Timestamp>().unwrap_or_default());
+        if created.is_some_and(|it| it.as_second() <= evicted_until.cast_signed())
+            && !is_existing_token(state, holder)
+        {
+            holder.cause.get_or_insert(Cause::Deleted);
+        }
+    }
 }
 
 impl Server {
@@ -211,5 +228,55 @@ impl Secondary {
             datacenter: self.server.peers().datacenter.clone(),
             holders: Bytes::new(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_api::types::acl::Token;
+    use lictor_core::{
+        fsm::{self, AclCommand, Command},
+        state::{acl::StoredToken, holders::MAX_TOMBSTONES, watch::ChangedTopics},
+    };
+
+    use super::*;
+
+    fn token(accessor: &str, created: i64, local: bool) -> StoredToken {
+        let create_time = jiff::Timestamp::from_second(created).unwrap().to_string();
+        let token = Token { accessor_id: accessor.into(), create_time, local, ..<_>::default() };
+        StoredToken { token, secret_hash: [7; 32], expires: None }
+    }
+
+    #[test]
+    fn eviction_of_a_tombstone_loses_no_revocation() {
+        let tokens = [
+            token("deleted", 1, false),
+            token("existing", 1, false),
+            token("local", 1, true),
+            token("lost", 30, false),
+        ];
+        let tombstone =
+            |token: &StoredToken, at| Holder::of_token(token, 99).deleted(Cause::Ended, at);
+        let later = (0..MAX_TOMBSTONES).map(|it| tombstone(&token(&it.to_string(), 1, false), 20));
+        let mut state = State::default();
+        for (index, (command, expected)) in (1..).zip([
+            (
+                Command::Acl(AclCommand::SetToken {
+                    token: Box::new(tokens[1].clone()),
+                    replaces: false,
+                }),
+                false,
+            ),
+            (HolderCommand::Merge(vec![tombstone(&tokens[0], 10)]).into(), false),
+            (HolderCommand::Merge(later.collect()).into(), true),
+        ]) {
+            fsm::apply(&mut state, index, command, &mut ChangedTopics::default());
+            let mut reported =
+                tokens.each_ref().map(|it| Holder::of_token(it, 99).for_service("web"));
+            revoke_late_reports(&state, &mut reported);
+            assert_eq!(reported.map(|it| it.cause.is_some()), [expected, false, false, false]);
+        }
+        assert_eq!(state.holders.rows().len(), MAX_TOMBSTONES);
+        assert_eq!(state.holders.after_merge(&tombstone(&tokens[0], 10)), None);
     }
 }
