@@ -65,6 +65,7 @@ targets! {
     auto_join: auto_join::check_auto_join_arguments, ["provider=", " ", "=", "\"", "\\", "\\x", "\\u00e9", "\\377", " secret_access_key=", "\u{a0}"];
     ext_authz: ext_authz::check_ext_authz_arguments, ["\"URI\":", "\"Service\":", "://", "[::1]", "192.0.2.1", "[", "]", "{", "}", "null"];
     xds: xds::check_tracing_and_requests, ["\"verbose\":", "\"requestHeader\":", "[", "]", "{", "}", "1e999", "\u{1a}\u{5}roots", "\"\u{5}roots"];
+    xds_connections: xds::check_connection_report, [" ", "01", "spiffe://", "/svc/", "-"];
     xds_resumption: xds::check_versions_and_key_reports, ["/", ":", " ", "/script", "#jwt-refresh:jwt-remote-8:", "missing", "ffffffffffffffff"];
     server_name: server_name::check_server_name_mask, [":", "[", "\0\0", "\u{16}\u{3}\u{1}\0\u{1}"];
     key_set: key_set::check_key_set_parser, ["\"kty\":\"oct\",", "\"alg\":\"HS256\",", "\"use\":\"enc\",", "\"crv\":\"P-521\",", "\"kid\":7,", "AAAA", "=", "+", "null", "{},"];

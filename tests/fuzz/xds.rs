@@ -1,7 +1,7 @@
 //! Fuzz target for the inputs of the xDS server: Envoy's requests and a user's tracing settings.
 
 use lictor_mesh::proxy::{Policy, ProxyConfig, ProxyUpstreams, RequestHandling, TrustBundle};
-use lictor_xds::{Greeting, KeyReport, Kind, Request, Session, Translator};
+use lictor_xds::{ConnectionReport, Greeting, KeyReport, Kind, Request, Session, Translator};
 use prost::Message as _;
 
 /// Checks that any tracing settings give at most one problem, and that the responses to any request
@@ -63,5 +63,17 @@ pub(crate) fn check_versions_and_key_reports(input: &[u8]) {
         let request =
             Request { type_url: kind.type_url().to_owned(), initial_versions, ..<_>::default() };
         session.receive(request).expect("the input is smaller than the limit");
+    }
+}
+
+/// Checks that a report of connections yields only mailboxes. The input is a report, or one line.
+pub(crate) fn check_connection_report(input: &[u8]) {
+    let with_line = [1, 5, 2, 2, 1].into_iter().fold(input.to_vec(), |inner, tag| {
+        let mut outer = Vec::new();
+        prost::encoding::bytes::encode(tag, &inner, &mut outer);
+        outer
+    });
+    for mailbox in [input, &with_line].into_iter().flat_map(ConnectionReport::read).flatten() {
+        assert!(mailbox.split('-').all(|it| u64::from_str_radix(it, 16).is_ok()), "{mailbox}");
     }
 }

@@ -11,9 +11,15 @@ pub use crate::pod::PodId as HolderId;
 
 /// Metadata of a gRPC error. It says that the proxy's access was withdrawn on purpose.
 pub const WITHDRAWN_KEY: &str = "x-lictor-access-withdrawn";
+/// Its value if the proxy's certificates are revoked too.
+pub const WITHDRAWN_AND_REVOKED: &str = "revoked";
 /// How long such a proxy keeps admitting traffic.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(30);
+/// Callers refuse a revoked proxy, so its health check must fail soon.
+const REVOKED_GRACE_PERIOD: Duration = Duration::from_secs(2);
 pub const MAILBOX_DOMAIN: &str = "@revocation.invalid";
+/// Above this number of revoked peers, Envoy refuses all leaves with a [`directory_name`].
+pub const MAX_DIRECTORY_NAMES: usize = 32_768;
 
 /// A pod's UID has its version in these bits, and no UUID has the version 15.
 const TOKEN_BITS: u64 = 0xf000;
@@ -43,6 +49,29 @@ impl HolderId {
             false => format!("{:x}-{:x}", self.0, fnv(fold(service).bytes())),
         }
     }
+}
+
+/// Returns the grace period for a value of [`WITHDRAWN_KEY`].
+pub fn grace_period(value: &[u8]) -> Duration {
+    if value == WITHDRAWN_AND_REVOKED.as_bytes() { REVOKED_GRACE_PERIOD } else { GRACE_PERIOD }
+}
+
+/// Encodes the name that replaces an email address if the CA restricts those. The name without a
+/// [mailbox](HolderId::mailbox) is the prefix of all others.
+pub fn directory_name(mailbox: Option<&str>) -> Vec<u8> {
+    let unit = yasna::models::ObjectIdentifier::from_slice(&[2, 5, 4, 11]);
+    yasna::construct_der(|der| {
+        der.write_sequence(|name| {
+            for part in [MAILBOX_DOMAIN].into_iter().chain(mailbox) {
+                name.next().write_set(|set| {
+                    set.next().write_sequence(|attribute| {
+                        attribute.next().write_oid(&unit);
+                        attribute.next().write_utf8_string(part);
+                    });
+                });
+            }
+        });
+    })
 }
 
 fn fnv(bytes: impl Iterator<Item = u8>) -> u64 {

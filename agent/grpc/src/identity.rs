@@ -262,7 +262,7 @@ pub(super) fn token_hash<T>(agent: &Agent, request: &Request<T>) -> SecretHash {
     )
 }
 
-fn presented_secret(metadata: &MetadataMap, peer: Option<Peer>) -> Option<Cow<'_, str>> {
+pub(super) fn presented_secret(metadata: &MetadataMap, peer: Option<Peer>) -> Option<Cow<'_, str>> {
     let presented = metadata.get(ACL_TOKEN).filter(|token| !token.is_empty());
     // Decode lossily, so that a malformed token is rejected instead of treated as missing.
     let presented = presented.map(|token| String::from_utf8_lossy(token.as_encoded_bytes()));

@@ -100,12 +100,13 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
 
 /// Returns the services for this agent's local clients. Streams end when `shutdown` is cancelled.
 pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
-    let key_reports = xds::KeyReports::default();
-    let routes = Routes::new(framing::HandlerService(key_reports.clone()));
+    let reports = xds::Reports::default();
+    let routes = Routes::new(framing::HandlerService(reports.clone()))
+        .add_service(framing::HandlerService(xds::ConnectionReports(reports.clone())));
     if agent.server().is_none() {
         let relay = relay::Relay::new(agent, shutdown);
         let traffic = TrafficServer::new(relay.clone()).max_decoding_message_size(MAX_REPORT_BYTES);
-        let xds = framing::HandlerService(xds::XdsService::Relay(relay.clone(), key_reports));
+        let xds = framing::HandlerService(xds::XdsService::Relay(relay.clone(), reports));
         let recovery =
             RecoveryServer::new(relay.clone()).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
         let mesh = RelayServer::new(relay).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
@@ -117,7 +118,7 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
     }
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()));
     let traffic = traffic.max_decoding_message_size(MAX_REPORT_BYTES);
-    let xds = xds::XdsService::for_server(agent.clone(), shutdown.clone(), Some(key_reports));
+    let xds = xds::XdsService::for_server(agent.clone(), shutdown.clone(), Some(reports));
     let xds = framing::HandlerService(xds);
     let mesh = framing::HandlerService(Arc::new(mesh::Mesh::new(agent, shutdown)));
     routes.add_service(mesh).add_service(traffic).add_service(xds)

@@ -3,8 +3,10 @@
 //! INVARIANT: a withdrawal needs evidence in the table of holders. A token that is only missing may
 //! have been lost in a restore, or may not be replicated yet.
 
+use std::time::Duration;
+
 use lictor_api::{
-    holder::WITHDRAWN_KEY,
+    holder::{self, WITHDRAWN_AND_REVOKED, WITHDRAWN_KEY},
     mesh::v1::{ReportedProblem, SidecarStatus, reported_problem, watch_request::Subject},
     server::{PROTOCOL_VERSION, v1::StoreSidecarReportRequest},
     types::security::Rule,
@@ -19,6 +21,11 @@ use crate::subject::local_proxy;
 
 pub(super) fn is_withdrawal(status: &Status) -> bool {
     status.metadata().contains_key(WITHDRAWN_KEY)
+}
+
+/// Returns `None` unless `status` is a withdrawal.
+pub(super) fn grace_period(status: &Status) -> Option<Duration> {
+    Some(holder::grace_period(status.metadata().get(WITHDRAWN_KEY)?.as_bytes()))
 }
 
 /// Returns the error for a stream of the token `hash` that has failed to open with `refusal`.
@@ -47,7 +54,12 @@ pub(super) async fn classify(agent: &Agent, hash: SecretHash, refusal: Status) -
         }
         _ => return refusal,
     };
-    status.metadata_mut().insert(WITHDRAWN_KEY, MetadataValue::from_static("true"));
+    let is_refused_by_peers = match &token {
+        Some(token) => state.holders.is_revoked(token.holder_id()),
+        None => state.holders.with_revoked_secret(&hash).any(|it| !it.holder.services.is_empty()),
+    };
+    let mark = if is_refused_by_peers { WITHDRAWN_AND_REVOKED } else { "true" };
+    status.metadata_mut().insert(WITHDRAWN_KEY, MetadataValue::from_static(mark));
     status
 }
 

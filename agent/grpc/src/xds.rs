@@ -3,9 +3,10 @@
 //! INVARIANT: a stream is authorized like a `Watch` stream. It gets the configuration and the
 //! certificate of one registered sidecar, whatever resources it requests.
 
-mod key_reports;
 mod relay;
 mod replay;
+mod reports;
+mod revoked_connections;
 mod status;
 mod stream;
 mod withdrawn;
@@ -25,7 +26,7 @@ use prost::Message as _;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status, body::Body};
 
-pub(super) use self::key_reports::KeyReports;
+pub(super) use self::reports::{ConnectionReports, Reports};
 use self::{status::StatusReporter, stream::EnvoyStream};
 use crate::{
     admission::Admission,
@@ -49,7 +50,7 @@ type Requests = BoxStream<'static, Result<Bytes, Status>>;
 #[derive(Clone)]
 pub(super) enum XdsService {
     Server(Arc<XdsServer>),
-    Relay(Relay, KeyReports),
+    Relay(Relay, Reports),
 }
 
 pub(super) struct XdsServer {
@@ -57,7 +58,7 @@ pub(super) struct XdsServer {
     shutdown: CancellationToken,
     admission: Admission,
     /// `None` for relayed streams, whose client agent receives the reports.
-    key_reports: Option<KeyReports>,
+    reports: Option<Reports>,
 }
 
 /// A stream whose first request has arrived.
@@ -71,10 +72,10 @@ impl XdsService {
     pub(super) fn for_server(
         agent: Arc<Agent>,
         shutdown: CancellationToken,
-        key_reports: Option<KeyReports>,
+        reports: Option<Reports>,
     ) -> Self {
         let admission = Admission::for_xds(agent.clone());
-        Self::Server(Arc::new(XdsServer { agent, shutdown, admission, key_reports }))
+        Self::Server(Arc::new(XdsServer { agent, shutdown, admission, reports }))
     }
 
     async fn serve(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
@@ -85,8 +86,9 @@ impl XdsService {
         let head = Request::from_parts(metadata, extensions, ());
         match self {
             Self::Server(server) => server.serve(head, body).await,
-            Self::Relay(relay, key_reports) => {
-                relay::forward(&relay, head, key_reports.attach(Opening::read(body).await?)).await
+            Self::Relay(relay, reports) => {
+                let opening = reports.attach(head.metadata(), Opening::read(body).await?);
+                relay::forward(&relay, head, opening).await
             }
         }
     }
@@ -164,8 +166,8 @@ impl XdsServer {
         }
         let policy = crate::relay::client_policy(head.metadata());
         let watch = Watch::new(&self.agent, requester, target, capabilities(), policy, slot)?;
-        let opening = match &self.key_reports {
-            Some(key_reports) => key_reports.attach(opening),
+        let opening = match &self.reports {
+            Some(reports) => reports.attach(head.metadata(), opening),
             None => opening,
         };
         let stream = EnvoyStream::new(self.agent.clone(), watch, reporter, opening)?;

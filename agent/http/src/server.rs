@@ -101,6 +101,9 @@ const MAX_HEADER_BYTES: usize = 64 << 10;
 pub const MAX_STREAMS: u32 = 100;
 /// The gRPC service for Envoy, whose requests are streams.
 pub const XDS_SERVICE: &str = "envoy.service.discovery.v3.AggregatedDiscoveryService";
+/// The gRPC service for Envoy's reports. Each worker thread has its own connection for them. It is
+/// closed after a report, because the workers would use up the connection limit of their address.
+pub const LOGS_SERVICE: &str = "opentelemetry.proto.collector.logs.v1.LogsService";
 /// Maximum size of an xDS request. After a reconnect, one request lists all clusters or endpoints.
 pub const MAX_XDS_REQUEST_BYTES: usize = 2 << 20;
 /// HTTP/2: flow control windows, which limit the unread body bytes that hyper buffers.
@@ -393,8 +396,12 @@ impl Server {
         is_tls: bool,
     ) -> hyper::Result<()> {
         let (has_request, unread) = (AtomicBool::new(false), UnreadBudget::new(self.unread_bytes));
+        let closing = self.shutdown.child_token();
         let service = service_fn(|request: http::Request<Incoming>| {
             has_request.store(true, Ordering::Relaxed);
+            if request.uri().path().split('/').nth(1) == Some(LOGS_SERVICE) {
+                closing.cancel();
+            }
             let logged = capture_log_info(&request);
             let plan = self.plan_request(request, peer, is_tls);
             let response = self.clone().respond_within_budget(plan, logged, unread.clone());
@@ -415,9 +422,12 @@ impl Server {
             ended = connection.as_mut() => ended,
             () = silent => Ok(()),
             () = unread.stalled() => Ok(()),
-            () = self.shutdown.cancelled() => {
+            () = closing.cancelled() => {
                 connection.as_mut().graceful_shutdown();
-                connection.await
+                tokio::select! {
+                    ended = connection => ended,
+                    () = unread.stalled() => Ok(()),
+                }
             }
         }
     }

@@ -24,6 +24,7 @@ pub mod prune;
 pub mod publish;
 mod renewal;
 pub mod revocation;
+mod revocation_names;
 pub mod roots;
 mod rotation;
 mod secondaries;

@@ -3,7 +3,11 @@
 //! Envoy applies the constraints of a root in each handshake, and does not check the root's own
 //! signature. A CRL would need every serial number, and the keys of all datacenters and old roots.
 
-use lictor_api::{SpiffeId, holder::MAILBOX_DOMAIN, names::ANY};
+use lictor_api::{
+    SpiffeId,
+    holder::{MAILBOX_DOMAIN, MAX_DIRECTORY_NAMES, directory_name},
+    names::ANY,
+};
 use lictor_mesh::proxy::{ProxyConfig, Revoked};
 use x509_parser::asn1_rs::{Any, FromDer as _, Length, ToDer as _};
 
@@ -48,8 +52,15 @@ impl Anchors {
 
     /// Returns the roots as PEM. They refuse the revoked intermediates and the leaves with `mailboxes`.
     pub(crate) fn without(&self, mailboxes: impl Iterator<Item = String>) -> String {
-        let leaves =
-            mailboxes.map(|it| encode(EMAIL_NAME, &[it.as_bytes(), MAILBOX_DOMAIN.as_bytes()]));
+        let mailboxes = Vec::from_iter(mailboxes);
+        let directory_names = match mailboxes.len() <= MAX_DIRECTORY_NAMES {
+            true => Vec::from_iter(mailboxes.iter().map(|it| directory_name(Some(it)))),
+            false => vec![directory_name(None)],
+        };
+        let leaves = mailboxes
+            .iter()
+            .map(|it| encode(EMAIL_NAME, &[it.as_bytes(), MAILBOX_DOMAIN.as_bytes()]));
+        let leaves = leaves.chain(directory_names.iter().map(|it| encode(DIRECTORY_NAME, &[it])));
         let intermediates =
             self.revoked.intermediates.values().map(|it| encode(DIRECTORY_NAME, &[it]));
         let subtrees =
@@ -118,7 +129,9 @@ mod tests {
 
     #[test]
     fn root_keeps_its_key_and_its_own_constraints() {
-        for (permitted, excluded, count) in [(0, 0, 1), (1, 0, 5), (0, 1, 10), (1, 2, 5000)] {
+        for (permitted, excluded, count, added) in
+            [(0, 0, 1, 2), (1, 0, 5, 10), (0, 1, 10, 20), (1, 2, 33_000, 33_001)]
+        {
             let mut params = CertificateParams::default();
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             let [permitted_subtrees, excluded_subtrees] =
@@ -140,7 +153,7 @@ mod tests {
             let names = constraints.excluded_subtrees.as_ref().unwrap();
             assert_eq!(
                 (names.len(), &names[excluded].base),
-                (excluded + count, &GeneralName::RFC822Name("0@revocation.invalid"))
+                (excluded + added, &GeneralName::RFC822Name("0@revocation.invalid"))
             );
         }
     }

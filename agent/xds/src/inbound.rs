@@ -2,6 +2,7 @@
 
 mod callers;
 mod condition;
+pub(crate) mod connection_reports;
 mod expose;
 mod external_authorization;
 pub(crate) mod filter_resource;
@@ -17,7 +18,7 @@ mod name_pattern;
 pub(crate) mod preparation;
 pub(crate) mod prerequisites;
 mod requests;
-mod revoked;
+pub(crate) mod revoked;
 mod scripts;
 pub(crate) mod sources;
 
@@ -54,8 +55,12 @@ const APPLICATION_CLUSTER: &str = "local_app";
 pub(crate) const PUBLIC_LISTENER: &str = "public_listener";
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-pub(crate) fn translate(config: &ProxyConfig, settings: &Settings, group: &mut Group) {
-    let revoked = RevokedCallers::of(config);
+pub(crate) fn translate(
+    config: &ProxyConfig,
+    revoked: &RevokedCallers,
+    settings: &Settings,
+    group: &mut Group,
+) {
     group.add(tls::roots(tls::CALLER_ROOTS, settings.anchors.without(revoked.mailboxes())));
     let Some(inbound) = &config.inbound else { return };
     let (application, http) = (&inbound.application, &config.request_handling.inbound_http);
@@ -64,7 +69,7 @@ pub(crate) fn translate(config: &ProxyConfig, settings: &Settings, group: &mut G
     group.add(cluster::resource(&cluster::fixed(APPLICATION_CLUSTER, address, protocol, timeout)));
     expose::translate(inbound, settings, group);
     // The HTTP connections of an earlier listener can outlive a change of the protocol to TCP.
-    let filters = filters::translate(config, &revoked, settings.features, group);
+    let filters = filters::translate(config, revoked, settings.features, group);
     let idle_timeout = inbound.idle_timeout.unwrap_or(DEFAULT_IDLE_TIMEOUT);
     let mut resource = match http {
         Some(http) => {
@@ -72,6 +77,7 @@ pub(crate) fn translate(config: &ProxyConfig, settings: &Settings, group: &mut G
             let tls = tls::mesh_server(callers::any(&settings.trust_domain), &["h2", "http/1.1"]);
             let mut resource = settings.listener_resource(|settings| {
                 let manager = requests::manager(http, &filters, idle_timeout, settings);
+                let manager = connection_reports::for_streams(manager, settings);
                 public_listener(inbound, &tls, vec![http_manager_filter(manager)])
             });
             resource.dependents = requests::dependents(&filters);
@@ -90,6 +96,7 @@ pub(crate) fn translate(config: &ProxyConfig, settings: &Settings, group: &mut G
             settings.listener_resource(|settings| {
                 let proxy = settings.tcp_proxy(PUBLIC_LISTENER, APPLICATION_CLUSTER);
                 let proxy = TcpProxy { idle_timeout: duration(idle_timeout), ..proxy };
+                let proxy = connection_reports::for_connections(proxy, settings);
                 let proxy = tcp_proxy_filter(checks.delay_connection(proxy));
                 public_listener(inbound, &tls, [&checks.filters[..], &[proxy]].concat())
             })

@@ -36,6 +36,7 @@ mod transparent;
 mod withdrawal;
 
 pub use self::{
+    inbound::{connection_reports::ConnectionReport, revoked::RevokedCaller},
     recording::Recording,
     request::{EnvoyVersion, Greeting, KeyReport, Node, Rejection, Request},
     resource::{EndpointChanges, Kind, Problem, Resources},

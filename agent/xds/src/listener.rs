@@ -49,6 +49,7 @@ pub(crate) struct Settings {
     pub(crate) datacenter: String,
     pub(crate) features: Features,
     pub(crate) anchors: Anchors,
+    pub(crate) connection_ticket: Option<String>,
     max_header_kib: u32,
     logs_requests: bool,
     tracing: Option<Tracing>,
@@ -64,6 +65,7 @@ impl Settings {
             datacenter: config.trust_bundle.datacenter.clone(),
             features,
             anchors: Anchors::new(config),
+            connection_ticket: None,
             max_header_kib: http.map_or(0, |it| it.max_header_bytes.div_ceil(1024)),
             logs_requests: http.is_some_and(|it| it.log_requests),
             tracing: tracing::translate(config, group),
@@ -73,14 +75,17 @@ impl Settings {
     /// Encodes the listener that `build` returns.
     ///
     /// Only Envoy can validate a user's tracing settings. If it rejects them, it gets the listener
-    /// without them, so that a typo in `proxy-defaults` does not stop all traffic.
+    /// without them, so that a typo in `proxy-defaults` does not stop all traffic. A custom build
+    /// of Envoy can also lack the logger for reports of connections.
     pub(crate) fn listener_resource(&self, build: impl Fn(&Self) -> Listener) -> Resource {
         let listener = build(self);
         let mut resource = Resource::new(Kind::Listener, &listener.name, listener.encode_to_vec());
-        if self.tracing.is_some() {
-            let bytes = build(&Self { tracing: None, ..self.clone() }).encode_to_vec();
-            if bytes != resource.content.bytes {
-                resource.fallbacks.push(Some(Content::new(bytes)));
+        let mut reduced = self.clone();
+        let mut previous = resource.content.version.clone();
+        while reduced.tracing.take().is_some() || reduced.connection_ticket.take().is_some() {
+            let content = Content::new(build(&reduced).encode_to_vec());
+            if std::mem::replace(&mut previous, content.version.clone()) != content.version {
+                resource.fallbacks.push(Some(content));
             }
         }
         // Envoy keeps the previous version of a rejected listener, which can have outdated

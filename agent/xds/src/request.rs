@@ -5,6 +5,8 @@
 
 use std::{collections::BTreeMap, fmt};
 
+pub(crate) const MAX_TICKET_BYTES: usize = 64;
+
 /// A subscription change, and the acknowledgement of a response.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Request {
@@ -27,6 +29,12 @@ pub struct Request {
     /// Envoy's agent sends it in a request without a type, which older servers ignore.
     #[prost(message, optional, tag = "1001")]
     pub key_report: Option<KeyReport>,
+    /// Like `report_ticket`, for reports of connections. It is the same on all streams of an Envoy.
+    #[prost(string, tag = "1002")]
+    pub connection_ticket: String,
+    /// The mailboxes in a [`crate::ConnectionReport`]. They are sent like `key_report`.
+    #[prost(string, repeated, tag = "1003")]
+    pub connected_callers: Vec<String>,
 }
 
 /// The state of a JWT provider's keys. xDS has no message for it, so a script calls the agent.
@@ -104,6 +112,8 @@ pub(crate) struct Features {
     pub(crate) cluster_scripts: bool,
     /// Whether it can connect to the application after an authorization check.
     pub(crate) delayed_connections: bool,
+    /// Whether an OpenTelemetry log names its service without `common_config`.
+    pub(crate) direct_log_service: bool,
 }
 
 impl Features {
@@ -115,6 +125,7 @@ impl Features {
             typed_principals: since(36),
             cluster_scripts: since(36),
             delayed_connections: since(37),
+            direct_log_service: since(38),
         }
     }
 }

@@ -94,7 +94,7 @@ pub(crate) enum Renewal {
 }
 
 /// The indexes of the last revocations by administrators. A new one for a caller drains the public
-/// listener. Other revocations are too frequent for that, because a drain affects all callers.
+/// listener. Other revocations are frequent, so their drain needs the report of a connection.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Withdrawals {
     pub(crate) of_callers: u64,

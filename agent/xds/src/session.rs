@@ -31,13 +31,12 @@ use self::{
 };
 use crate::{
     inbound::{filter_resource, key_slots::is_refresh_cluster},
-    request::Request,
+    request::{MAX_TICKET_BYTES, Request},
     resource::{EndpointChanges, Kind, Problem, Resource, Resources},
 };
 
 /// Maximum memory for the names of one kind that Envoy requests or claims to have.
 const MAX_NAME_BYTES: usize = 8 << 20;
-const MAX_TICKET_BYTES: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
 #[error("the stream's resource names exceed {MAX_NAME_BYTES} bytes")]
@@ -71,6 +70,11 @@ impl Session {
             .add_preparation(&mut resources, &self.channels[Kind::HttpFilter as usize]);
         self.resources = Some(resources);
         self.adapt_listeners();
+    }
+
+    /// Makes the next resources replace the public listener. Returns false if it is too early.
+    pub fn prepare_drain(&mut self) -> bool {
+        self.listeners.as_mut().map(Listeners::renew_public).is_some()
     }
 
     fn adapt_listeners(&mut self) {

@@ -8,16 +8,21 @@ use lictor_mesh::proxy::{
 };
 
 use crate::{
-    inbound,
+    inbound::{
+        self,
+        revoked::{RevokedCaller, RevokedCallers},
+    },
     listener::Settings,
     outbound,
-    request::{EnvoyVersion, Features},
+    request::{EnvoyVersion, Features, MAX_TICKET_BYTES},
     resource::{EndpointChanges, Group, Resources},
     tls, transparent,
 };
 
 pub struct Translator {
     version: Option<EnvoyVersion>,
+    connection_ticket: Option<String>,
+    revoked: RevokedCallers,
     settings: Option<Settings>,
     redirection: Option<Redirection>,
     certificate: Group,
@@ -33,6 +38,8 @@ impl Translator {
     pub fn new(version: Option<EnvoyVersion>) -> Self {
         Self {
             version,
+            connection_ticket: None,
+            revoked: RevokedCallers::default(),
             settings: None,
             redirection: None,
             certificate: Group::default(),
@@ -42,6 +49,17 @@ impl Translator {
             redirected: Upstreams::new(),
             redirection_listener: Group::default(),
         }
+    }
+
+    /// Must precede the first update. An older client agent sends no ticket, and takes no reports.
+    pub fn set_connection_ticket(&mut self, ticket: &str) {
+        let is_valid = (1..=MAX_TICKET_BYTES).contains(&ticket.len())
+            && ticket.bytes().all(|it| it.is_ascii_hexdigit());
+        self.connection_ticket = is_valid.then(|| ticket.to_owned());
+    }
+
+    pub fn revoked_caller(&self, mailbox: &str) -> Option<&RevokedCaller> {
+        self.revoked.get(mailbox)
     }
 
     pub fn set_certificate(&mut self, leaf: &LeafCert) {
@@ -61,7 +79,10 @@ impl Translator {
             self.inbound = Group::default();
             let settings = Settings::new(config, Features::of(self.version), &mut self.inbound);
             self.inbound.add(tls::roots(tls::UPSTREAM_ROOTS, settings.anchors.for_all_upstreams()));
-            inbound::translate(config, &settings, &mut self.inbound);
+            self.revoked = RevokedCallers::of(config);
+            let mut reporting = settings.clone();
+            reporting.connection_ticket.clone_from(&self.connection_ticket);
+            inbound::translate(config, &self.revoked, &reporting, &mut self.inbound);
             if self.settings.as_ref() != Some(&settings) {
                 previous.clear();
             }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use lictor_api::holder::{GRACE_PERIOD, WITHDRAWN_KEY};
+use lictor_api::holder::{WITHDRAWN_KEY, grace_period};
 use tokio::time::{Instant, sleep};
 
 use super::{servers::read_token_file, snapshot::Snapshot, state::State};
@@ -32,18 +32,18 @@ impl Withdrawal {
     /// Stops admitting traffic if `refusal` confirms a withdrawal after the grace period. There is no
     /// timer, so an outage never stops traffic. Returns the maximum pause before the next attempt.
     pub(super) fn record(&mut self, refusal: &tonic::Status, state: &State) -> Duration {
-        if !refusal.metadata().contains_key(WITHDRAWN_KEY)
-            || state.snapshot.borrow().withdrawal.is_some()
-        {
+        let is_admitting = state.snapshot.borrow().withdrawal.is_none();
+        let Some(mark) = refusal.metadata().get(WITHDRAWN_KEY).filter(|_| is_admitting) else {
             return Duration::MAX;
-        }
+        };
+        let grace = grace_period(mark.as_bytes());
         let (now, error) = (Instant::now(), refusal.message());
         let since = self.0.filter(|(_, last)| now - *last < MAX_REFUSAL_INTERVAL).map(|it| it.0).unwrap_or_else(|| {
-            tracing::error!(error, "the proxy's access was withdrawn; without a valid token, it stops admitting traffic in {GRACE_PERIOD:?}");
+            tracing::error!(error, "the proxy's access was withdrawn; without a valid token, it stops admitting traffic in {grace:?}");
             now
         });
         self.0 = Some((since, now));
-        if now - since >= GRACE_PERIOD {
+        if now - since >= grace {
             tracing::error!(error, "admitting no traffic until the proxy has a valid token");
             let current = Snapshot::clone(&state.snapshot.borrow());
             state.publish(Snapshot {
@@ -53,7 +53,7 @@ impl Withdrawal {
                 ..current
             });
         }
-        GRACE_PERIOD.saturating_sub(now - since)
+        grace.saturating_sub(now - since)
     }
 }
 

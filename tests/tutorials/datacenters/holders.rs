@@ -12,7 +12,7 @@ use rustls::{
 use serde_json::{Value, json};
 
 use super::member::{LIMIT, Member};
-use crate::rig::{application::Application, http1::Connection, tls};
+use crate::rig::{application::Application, http1::Connection, jwt::TokenIssuer, tls};
 
 pub(super) struct ServiceToken {
     pub(super) service: &'static str,
@@ -22,11 +22,11 @@ pub(super) struct ServiceToken {
 
 /// A registered service with a sidecar. Its upstream is `db` in `dc1`.
 pub(super) struct Proxy {
-    port: u16,
+    pub(super) port: u16,
     upstream: u16,
     token_file: PathBuf,
     pub(super) process: Process,
-    _application: Application,
+    pub(super) application: Application,
 }
 
 /// A client with a copy of a certificate and its key.
@@ -41,6 +41,28 @@ impl ServiceToken {
             "PUT /v1/acl/token",
             &json!({"Local": is_local, "ServiceIdentities": [{"ServiceName": service}]}),
         );
+        Self::from_json(service, &token)
+    }
+
+    pub(super) fn log_in(member: &Member, service: &'static str) -> Self {
+        let issuer = TokenIssuer::generate();
+        let config = json!({"JWTValidationPubKeys": [issuer.public_key_pem()], "JWTSupportedAlgs": ["ES256"]});
+        member.must(
+            "PUT /v1/acl/auth-method",
+            &json!({"Name": service, "Type": "jwt", "Config": config}),
+        );
+        member.must(
+            "PUT /v1/acl/binding-rule",
+            &json!({"AuthMethod": service, "BindType": "service", "BindName": service}),
+        );
+        let login = json!({"AuthMethod": service, "BearerToken": issuer.sign(&json!({"iat": 1, "exp": u32::MAX}))});
+        Self::from_json(
+            service,
+            &member.send_as("", "POST /v1/acl/login", &login).success().unwrap().json().unwrap(),
+        )
+    }
+
+    fn from_json(service: &'static str, token: &Value) -> Self {
         let [accessor, secret] =
             ["AccessorID", "SecretID"].map(|it| token[it].as_str().unwrap().to_owned());
         Self { service, accessor, secret }
@@ -54,6 +76,14 @@ impl ServiceToken {
 
 impl Proxy {
     pub(super) fn start(member: &Member, token: &ServiceToken, is_envoy: bool) -> Self {
+        Self::start_with(member, token, is_envoy.then(tools::envoy))
+    }
+
+    pub(super) fn start_with(
+        member: &Member,
+        token: &ServiceToken,
+        envoy: Option<PathBuf>,
+    ) -> Self {
         let (name, application) = (token.service, Application::start(token.service));
         let [port, upstream, admin] = [(); 3].map(|()| ports::free());
         let sidecar = json!({
@@ -71,27 +101,27 @@ impl Proxy {
         let mut command = Command::new(binary("lictor"));
         command.args([
             "connect",
-            if is_envoy { "envoy" } else { "proxy" },
+            if envoy.is_some() { "envoy" } else { "proxy" },
             "-sidecar-for",
             name,
             "-token-file",
         ]);
         command.arg(&token_file).env("CONSUL_HTTP_ADDR", member.http_address());
-        if is_envoy {
+        if let Some(envoy) = envoy {
             command
                 .args(["-admin-bind", &format!("127.0.0.1:{admin}"), "-envoy-binary"])
-                .arg(tools::envoy());
-            // Only a TCP service needs the end of a drain.
+                .arg(envoy);
+            // `api` must deny requests without the end of a drain.
             command.args([
                 "--",
                 "--concurrency",
                 "1",
                 "--drain-time-s",
-                if name == "db" { "1" } else { "600" },
+                if name == "api" { "600" } else { "1" },
             ]);
         }
         let process = Process::start(&mut command, &member.agent.dir().join(format!("{name}.log")));
-        Self { port, upstream, token_file, process, _application: application }
+        Self { port, upstream, token_file, process, application }
     }
 
     pub(super) fn write_token(&self, secret: &str) {

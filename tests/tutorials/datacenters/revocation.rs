@@ -1,7 +1,8 @@
 //! An administrator takes access away, at both proxies and in all datacenters.
 
-use harness::within;
-use lictor_api::holder::GRACE_PERIOD;
+use harness::{tools, within};
+use lictor_api::{envoy_settings::SUPPORTED_ENVOY_VERSIONS, holder::GRACE_PERIOD};
+use rcgen::{BasicConstraints, CertificateParams, GeneralSubtree, IsCa, KeyPair, NameConstraints};
 use serde_json::{Value, json};
 
 use super::{
@@ -9,7 +10,7 @@ use super::{
     holders::{Native, Proxy, ServiceToken, is_served},
     member::{LIMIT, MANAGEMENT, Member, assert_response, intention},
 };
-use crate::text;
+use crate::{rig::application::INTERCEPT, text};
 
 #[track_caller]
 fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -29,20 +30,28 @@ fn primary(profile: &str) -> Member {
     primary
 }
 
-fn check_revocations(is_envoy: bool) {
-    let dc1 = primary("strict");
+fn client_of(server: &Member) -> Member {
+    let node = server.must(
+        "PUT /v1/acl/token",
+        &json!({"NodeIdentities": [{"NodeName": "client", "Datacenter": "dc1"}]}),
+    );
+    server.client(&with_acls(&json!({"tokens": {"agent": node["SecretID"]}})))
+}
+
+fn check_revocations(dc1: &Member, is_envoy: bool) {
+    let agent = client_of(dc1);
     let [dc2, dc3] = ["dc2", "dc3"]
         .map(|it| dc1.secondary(it, &with_acls(&json!({"tokens": {"replication": MANAGEMENT}}))));
-    let [db, api] = ["db", "api"].map(|it| ServiceToken::create(&dc1, it, false));
-    let proxies = [Proxy::start(&dc1, &db, is_envoy), Proxy::start(&dc3, &api, is_envoy)];
-    let web = Proxy::start(&dc2, &ServiceToken::create(&dc1, "web", false), is_envoy);
-    let other = Native::new(&dc1, &ServiceToken::create(&dc1, "web", false));
+    let [db, api] = ["db", "api"].map(|it| ServiceToken::create(dc1, it, false));
+    let proxies = [Proxy::start(&agent, &db, is_envoy), Proxy::start(&dc3, &api, is_envoy)];
+    let web = Proxy::start(&dc2, &ServiceToken::create(dc1, "web", false), is_envoy);
+    let other = Native::new(dc1, &ServiceToken::create(dc1, "web", false));
     for (member, command) in [
-        (&dc1, "acl token delete -accessor-id ACCESSOR"),
+        (dc1, "acl token delete -accessor-id ACCESSOR"),
         (&dc2, "acl token delete -accessor-id ACCESSOR"),
         (&dc2, "connect ca revoke -accessor-id ACCESSOR"),
-        (&dc1, "connect ca revoke -serial SERIAL"),
-        (&dc1, "connect ca revoke -intermediates-of dc2"),
+        (dc1, "connect ca revoke -serial SERIAL"),
+        (dc1, "connect ca revoke -intermediates-of dc2"),
     ] {
         let token = ServiceToken::create(member, "web", member.datacenter == "dc2");
         let client = Native::new(&dc2, &token);
@@ -64,9 +73,18 @@ fn check_revocations(is_envoy: bool) {
         }
         wait_until("a call with a valid token", || web.reaches_db());
     }
-    assert!(db.run(&dc1, "acl token delete").contains("db-sidecar-proxy"));
+    assert!(db.run(dc1, "acl token delete -dry-run").contains("db-sidecar-proxy"));
+    // Without its agent, the proxy ignores its revocation. The copy keeps it among the endpoints.
+    let copy = json!({"Kind": "connect-proxy", "Service": "copy", "Port": proxies[0].port, "Proxy": {"DestinationServiceName": "db"}});
+    dc1.must(
+        "PUT /v1/catalog/register",
+        &json!({"Node": "copy", "Address": "127.0.0.1", "Service": copy}),
+    );
+    drop(agent);
+    wait_until("a call to the copy", || web.reaches_db());
+    db.run(dc1, "acl token delete");
     wait_until("the refusal of a revoked upstream", || !web.reaches_db());
-    assert!(other.connect(&proxies[0]).is_some(), "the grace period still runs");
+    assert!(other.connect(&proxies[0]).is_some());
     wait_until("all revocations", || {
         let list = dc3.get("/v1/connect/ca/revocations");
         let rows = list["Revocations"].as_array().unwrap();
@@ -78,13 +96,81 @@ fn check_revocations(is_envoy: bool) {
 
 #[test]
 fn revocations_reach_the_sidecars_of_all_datacenters() {
-    check_revocations(false);
+    check_revocations(&primary("strict"), false);
 }
 
 #[test]
 #[ignore = "needs pip3 and a download of Envoy"]
 fn revocations_reach_the_envoys_of_all_datacenters() {
-    check_revocations(true);
+    check_revocations(&primary("strict"), true);
+}
+
+#[test]
+#[ignore = "needs pip3 and a download of Envoy"]
+fn revocations_work_under_a_root_that_restricts_email_addresses() {
+    let (key, mut root) = (KeyPair::generate().unwrap(), CertificateParams::default());
+    root.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let permitted_subtrees = vec![GeneralSubtree::Rfc822Name("example.com".into())];
+    root.name_constraints =
+        Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+    let config = json!({"PrivateKey": key.serialize_pem(), "RootCert": root.self_signed(&key).unwrap().pem()});
+    for is_envoy in [true, false] {
+        let server = primary("strict");
+        server.must(
+            "PUT /v1/connect/ca/configuration",
+            &json!({"Provider": "consul", "Config": config}),
+        );
+        check_revocations(&server, is_envoy);
+    }
+}
+
+#[test]
+#[ignore = "needs pip3 and a download of Envoy"]
+fn logout_drains_only_the_envoys_that_have_its_connections() {
+    let (server, [newest, .., oldest]) = (primary("strict"), SUPPORTED_ENVOY_VERSIONS);
+    server.write(&json!({"Kind": "service-defaults", "Name": "chat", "Protocol": "http"}));
+    let agent = client_of(&server);
+    let [db, chat, api, unused] = [
+        (&server, "db", newest),
+        (&agent, "chat", oldest),
+        (&agent, "api", newest),
+        (&agent, "unused", oldest),
+    ]
+    .map(|(member, service, version)| {
+        Proxy::start_with(
+            member,
+            &ServiceToken::create(&server, service, false),
+            Some(tools::envoy_in_version(version)),
+        )
+    });
+    let tokens =
+        [ServiceToken::log_in(&server, "web"), ServiceToken::create(&server, "web", false)];
+    let [ended, other] = tokens.each_ref().map(|it| Native::new(&server, it));
+    let (mut kept, mut connection) =
+        (other.wait_for_connection(&unused), ended.wait_for_connection(&db));
+    let [(mut socket, mut peer), _draining] = [&chat, &api].map(|proxy| {
+        let mut socket = ended.wait_for_connection(proxy);
+        socket
+            .send_request_head("GET /", &[INTERCEPT, "connection: upgrade", "upgrade: websocket"]);
+        let (_, mut peer) = proxy.application.intercepted_request();
+        peer.send("HTTP/1.1 101 Switching\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n");
+        assert_eq!(socket.read_head().unwrap().status(), 101);
+        (socket, peer)
+    });
+
+    server.send_as(&tokens[0].secret, "POST /v1/acl/logout", &Value::Null).success().unwrap();
+    within(3 * LIMIT, "the end of the connection and the stream", || {
+        assert!(is_served(&mut kept));
+        let has_stream = peer.try_send("hi\r\n").is_ok() && socket.read_line().is_ok();
+        (!is_served(&mut connection) && !has_stream).then_some(())
+    });
+    wait_until("the finding", || {
+        text(&server.run("doctor"))
+            .contains("api on client still has a connection from a revoked caller")
+    });
+    assert!(
+        is_served(&mut kept) && [&db, &chat, &api].iter().all(|it| other.connect(it).is_some())
+    );
 }
 
 #[test]
@@ -145,11 +231,7 @@ fn rotation_keeps_calls_and_ends_the_old_key() {
 #[ignore = "needs pip3 and a download of Envoy"]
 fn withdrawal_stops_a_proxy_but_a_restore_does_not() {
     let server = primary("strict");
-    let node = server.must(
-        "PUT /v1/acl/token",
-        &json!({"NodeIdentities": [{"NodeName": "client", "Datacenter": "dc1"}]}),
-    );
-    let agent = server.client(&with_acls(&json!({"tokens": {"agent": node["SecretID"]}})));
+    let agent = client_of(&server);
     let token = |service| ServiceToken::create(&server, service, false);
     let set_identity = |token: &ServiceToken, service: &str| {
         server.must(
@@ -190,6 +272,11 @@ fn withdrawal_stops_a_proxy_but_a_restore_does_not() {
             _ => drop(token.run(&server, "acl token delete")),
         }
     }
+    tokens[..2].iter().for_each(|it| wait_for_health(it.service, "critical"));
+    assert!(
+        stopped[2..4].iter().all(|it| client.connect(&it.1).is_some()),
+        "valid certificates get a longer grace period"
+    );
     for (token, (connection, proxy)) in tokens.iter().zip(&mut stopped) {
         within(GRACE_PERIOD + LIMIT, token.service, || {
             client.connect(proxy).is_none().then_some(())

@@ -54,6 +54,8 @@ pub enum ProxyProblemCode {
     IdentityUnusable,
     /// The keys of a JWT provider cannot be loaded.
     KeySetUnusable,
+    /// Envoy has an open connection from a revoked certificate.
+    RevokedCaller,
     /// The proxy passes its health checks but does not respond to the servers.
     Disconnected,
     ConfigNotApplied,
@@ -104,6 +106,11 @@ impl ProxyProblem {
                 Broken,
                 "rejects valid JWTs",
                 "check the provider's key file, or its key server, URI and TrustedCA",
+            ),
+            Code::RevokedCaller => (
+                Unknown,
+                "still has a connection from a revoked caller",
+                "wait for the end of Envoy's drain time, or restart Envoy",
             ),
             Code::Disconnected => (
                 Unknown,
@@ -160,6 +167,7 @@ impl From<Code> for ProxyProblemCode {
             Code::IdentityUnusable => Self::IdentityUnusable,
             Code::ConfigNotApplied => Self::ConfigNotApplied,
             Code::KeySetUnusable => Self::KeySetUnusable,
+            Code::RevokedCaller => Self::RevokedCaller,
             Code::CallsHang => Self::CallsHang,
             Code::CallWaits => Self::CallWaits,
             Code::CertificateMismatch => Self::CertificateMismatch,

@@ -107,13 +107,19 @@ impl StatusReporter {
         self.due = self.due.min(Instant::now() + REPORT_DELAY);
     }
 
-    pub(super) fn set_key_failures(&mut self, failures: impl Iterator<Item = String>) {
-        let problem = |detail| ReportedProblem {
-            code: Code::KeySetUnusable.into(),
-            detail,
-            ..ReportedProblem::default()
-        };
-        let problems = Vec::from_iter(failures.take(MAX_REPORTED_FAILURES).map(problem));
+    /// Sets the problems that Envoy's own reports show.
+    pub(super) fn set_findings<'a>(
+        &mut self,
+        key_failures: impl Iterator<Item = String>,
+        revoked_callers: impl IntoIterator<Item = &'a str>,
+    ) {
+        let problem =
+            |code: Code, detail| ReportedProblem { code: code.into(), detail, ..<_>::default() };
+        let revoked = revoked_callers
+            .into_iter()
+            .map(|it| problem(Code::RevokedCaller, format!("a certificate of the service {it}")));
+        let all = key_failures.map(|it| problem(Code::KeySetUnusable, it)).chain(revoked);
+        let problems = Vec::from_iter(all.take(MAX_REPORTED_FAILURES));
         if problems != self.status.problems {
             self.status.problems = problems;
             self.due = self.due.min(Instant::now() + REPORT_DELAY);

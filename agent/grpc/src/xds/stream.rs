@@ -18,7 +18,10 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::{Opening, Requests, invalid_request, status::StatusReporter};
+use super::{
+    Opening, Requests, invalid_request, revoked_connections::RevokedConnections,
+    status::StatusReporter,
+};
 use crate::{
     ResponseStream,
     admission::not_a_server,
@@ -42,6 +45,7 @@ pub(super) struct EnvoyStream {
     translator: Translator,
     session: Session,
     reporter: StatusReporter,
+    revoked_connections: RevokedConnections,
     intentions_deadline: Option<Instant>,
 }
 
@@ -62,9 +66,12 @@ impl EnvoyStream {
             translator: Translator::new(opening.node.version()),
             session: Session::new(rand::random()),
             reporter,
+            revoked_connections: RevokedConnections::default(),
             intentions_deadline: None,
         });
-        stream.receive(&opening.first)?;
+        let first = Request::decode(opening.first).map_err(invalid_request)?;
+        stream.translator.set_connection_ticket(&first.connection_ticket);
+        stream.receive(first)?;
         Ok(stream)
     }
 
@@ -96,7 +103,10 @@ impl EnvoyStream {
             }
             self.reporter.set_problems(self.session.problems());
             self.reporter.set_waiting(self.session.awaits_acknowledgement());
-            self.reporter.set_key_failures(self.session.key_failures());
+            self.revoked_connections.expire();
+            self.reporter
+                .set_findings(self.session.key_failures(), self.revoked_connections.services());
+            let needs_ticks = self.session.needs_ticks() || !self.revoked_connections.is_empty();
             let deadline =
                 self.intentions_deadline.unwrap_or_else(|| Instant::now() + MAX_INTENTIONS_DELAY);
             self.intentions_deadline = self.session.holds_intentions().then_some(deadline);
@@ -105,7 +115,7 @@ impl EnvoyStream {
             };
             tokio::select! {
                 request = self.requests.next() => match request.transpose()? {
-                    Some(request) => self.receive(&request)?,
+                    Some(request) => self.receive(Request::decode(request).map_err(invalid_request)?)?,
                     None => return Ok(None),
                 },
                 compiled = self.watch.next(translate) => match compiled? {
@@ -116,17 +126,34 @@ impl EnvoyStream {
                 () = sleep_until(deadline), if self.session.holds_intentions() => {
                     self.session.release_intentions();
                 }
-                () = self.reporter.report_until_tick(self.session.needs_ticks()) => self.session.tick(),
+                () = self.reporter.report_until_tick(needs_ticks) => self.session.tick(),
             }
         }
     }
 
-    fn receive(&mut self, request: &[u8]) -> Result<(), Status> {
-        let request = Request::decode(request).map_err(invalid_request)?;
-        // A worker thread sends the key reports, so they do not show that Envoy reads the stream.
-        if request.key_report.is_none() {
+    fn drain_if_revoked(&mut self, mailbox: &str) -> Result<(), Status> {
+        if let Some(caller) = self.translator.revoked_caller(mailbox)
+            && self.revoked_connections.record(mailbox, &caller.service, caller.needs_drain())
+            && self.session.prepare_drain()
+        {
+            let (service, caller) = (&self.service, &*caller.service);
+            tracing::warn!(
+                service,
+                caller,
+                "draining an Envoy that has a connection from a revoked certificate"
+            );
+            self.revoked_connections.record_drain();
+            self.publish()?;
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, request: Request) -> Result<(), Status> {
+        // Reports have no type. Worker threads send them, even if Envoy does not read the stream.
+        if !request.type_url.is_empty() {
             self.reporter.set_waiting(false);
         }
+        request.connected_callers.iter().try_for_each(|it| self.drain_if_revoked(it))?;
         self.session.receive(request).map_err(|error| Status::resource_exhausted(error.to_string()))
     }
 

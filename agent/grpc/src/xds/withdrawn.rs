@@ -4,7 +4,6 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use lictor_api::holder::GRACE_PERIOD;
 use lictor_runtime::accept::Slot;
 use lictor_xds::Withdrawal;
 use prost::Message as _;
@@ -12,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Request, Status};
 
 use super::{Opening, XdsServer, invalid_request};
-use crate::{ResponseStream, withdrawal::is_withdrawal};
+use crate::{ResponseStream, withdrawal::grace_period};
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -54,7 +53,7 @@ async fn wait_for_grace(
 ) -> Option<Withdrawal> {
     let (mut withdrawal, started) = (Withdrawal::default(), Instant::now());
     withdrawal.receive(first);
-    while started.elapsed() < GRACE_PERIOD {
+    loop {
         let recheck_at = Instant::now() + RECHECK_INTERVAL;
         while Instant::now() < recheck_at
             && let Ok(request) = timeout_at(recheck_at, opening.rest.next()).await
@@ -64,11 +63,10 @@ async fn wait_for_grace(
                 return None;
             }
         }
-        server
-            .authorize(head, server.identify(head).await, &opening.node.id)
-            .await
-            .err()
-            .filter(is_withdrawal)?;
+        let refusal =
+            server.authorize(head, server.identify(head).await, &opening.node.id).await.err()?;
+        if started.elapsed() >= grace_period(&refusal)? {
+            return Some(withdrawal);
+        }
     }
-    Some(withdrawal)
 }

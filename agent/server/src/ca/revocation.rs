@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use lictor_api::{
-    holder::{HolderId, parse_serial},
+    holder::{HolderId, MAX_DIRECTORY_NAMES, parse_serial},
     names::{ANY, prefix},
     types::{
         revocation::{Cause, Revocation, RevocationList, RevokeRequest},
@@ -27,6 +27,7 @@ use super::{
     CaError, MeshCa,
     holders::{self, EXPIRY_MARGIN_SECS},
     prune::unix_now,
+    revocation_names::restricts_email_names,
     roots, sign,
 };
 
@@ -216,13 +217,11 @@ pub fn problems(state: &State) -> Vec<ServerProblem> {
                 true,
             );
         }
-        if !state.holders.revoked().by_service.is_empty() && sign::restricts_email_names(ca) {
-            let text = "Envoy accepts revoked leaf certificates, because the CA has name constraints for email addresses";
-            add(
-                text.to_owned(),
-                "use lictor's sidecar, or rotate to a root without these constraints",
-                false,
+        if used > MAX_DIRECTORY_NAMES / 2 && restricts_email_names(ca) {
+            let text = format!(
+                "there are {used} certificate holders; an Envoy with more than {MAX_DIRECTORY_NAMES} revoked peers refuses all, because the CA has name constraints for email addresses"
             );
+            add(text, "use lictor's sidecar, or rotate to a root without these constraints", false);
         }
     }
     problems

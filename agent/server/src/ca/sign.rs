@@ -10,8 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lictor_api::{
     SpiffeId,
-    holder::{HolderId, MAILBOX_DOMAIN},
-    names::ANY,
+    holder::HolderId,
     pod::PodId,
     spiffe::is_service_name,
     tls::{Purpose, Roots},
@@ -57,7 +56,7 @@ pub struct ServiceGrant<'a> {
 }
 
 impl ServiceGrant<'_> {
-    fn holder(&self) -> Option<HolderId> {
+    pub(super) fn holder(&self) -> Option<HolderId> {
         self.pod.or(self.token.map(StoredToken::holder_id))
     }
 }
@@ -237,8 +236,9 @@ pub fn issue_identity_certificate(
     params.serial_number = Some(serial.clone().into());
     params.distinguished_name = DistinguishedName::new();
     params.subject_alt_names = subject_alternative_names(ca, identity)?;
-    if let Some(grant) = grant.filter(|_| !restricts_email_names(ca)) {
-        params.subject_alt_names.extend(revocation_names(grant, &serial));
+    if let Some(grant) = grant {
+        let mailbox = grant.holder().map(|it| it.mailbox(grant.service));
+        super::revocation_names::add(&mut params, ca, mailbox, &serial);
     }
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
@@ -317,31 +317,6 @@ fn certificate_validity(certificate: &[u8]) -> Result<(SystemTime, SystemTime), 
 
 pub(super) fn is_leaf_serial(serial: &[u8]) -> bool {
     serial.len() == size_of::<u128>() || HolderId::of_serial(serial).is_some()
-}
-
-fn revocation_names(grant: ServiceGrant<'_>, serial: &[u8]) -> impl Iterator<Item = SanType> {
-    let mailboxes = [
-        grant.holder().map(|it| it.mailbox(grant.service)),
-        Some(HolderId::of_certificate(serial).mailbox(ANY)),
-    ];
-    mailboxes
-        .into_iter()
-        .filter_map(|it| Some(SanType::Rfc822Name((it? + MAILBOX_DOMAIN).try_into().ok()?)))
-}
-
-/// Returns whether peers could refuse a leaf with an email address.
-pub(super) fn restricts_email_names(ca: &CertificateAuthority) -> bool {
-    let restricts = |pem: &String| {
-        let der = roots::parse_pem_certificate(pem).ok()?;
-        let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
-        let constraints = parsed.name_constraints().ok()??.value;
-        let mut all =
-            constraints.permitted_subtrees.iter().chain(&constraints.excluded_subtrees).flatten();
-        Some(all.any(|it| matches!(it.base, GeneralName::RFC822Name(_))))
-    };
-    let mut all =
-        ca.roots.iter().flat_map(|it| it.intermediate_certs.iter().chain([&it.root_cert]));
-    all.any(|pem| restricts(pem) == Some(true))
 }
 
 fn subject_alternative_names(

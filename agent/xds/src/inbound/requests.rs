@@ -28,7 +28,10 @@ use envoy_types::pb::{
 use lictor_api::mesh::v1::{self, EscapedSlashes, Protocol, UnderscoreHeaders};
 use lictor_mesh::proxy::ProxyConfig;
 
-use super::{APPLICATION_CLUSTER, PUBLIC_LISTENER, filter_resource, preparation::AFTER_INTENTIONS};
+use super::{
+    APPLICATION_CLUSTER, PUBLIC_LISTENER, filter_resource, preparation::AFTER_INTENTIONS,
+    revoked::UNCHECKED_CONNECTION_LIFETIME,
+};
 use crate::{
     listener::{Settings, grpc_metrics, http_filter, named_routes},
     message::{all_requests, duration, flag, number, pack, single_address},
@@ -80,6 +83,8 @@ pub(super) fn manager(
         path_with_escaped_slashes_action: escaped_slashes.into(),
         common_http_protocol_options: Some(HttpProtocolOptions {
             idle_timeout: duration(idle_timeout),
+            max_connection_duration: duration(UNCHECKED_CONNECTION_LIFETIME)
+                .filter(|_| !settings.features.typed_principals),
             headers_with_underscores_action: underscores.into(),
             ..HttpProtocolOptions::default()
         }),

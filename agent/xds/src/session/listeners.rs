@@ -12,6 +12,7 @@ use envoy_types::pb::{
 use prost::Message as _;
 
 use crate::{
+    inbound::PUBLIC_LISTENER,
     message::{flag, unix_address},
     recording::original_version,
     resource::{Renewal, Resource, Withdrawals},
@@ -51,6 +52,12 @@ impl Listeners {
                 .map(|(name, version)| (name.clone(), History::parse(version)))
                 .collect(),
         )
+    }
+
+    pub(super) fn renew_public(&mut self) {
+        for (_, history) in self.0.iter_mut().filter(|it| it.0.starts_with(PUBLIC_LISTENER)) {
+            history.renewals = history.renewals.wrapping_add(1);
+        }
     }
 
     pub(super) fn adapt(&mut self, translated: ByName) -> ByName {
