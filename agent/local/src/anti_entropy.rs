@@ -24,7 +24,7 @@ use lictor_api::{
     CheckId, ServiceId,
     types::{
         catalog::{DeregisterRequest, Node, NodeService, RegisterRequest, VIRTUAL_ADDRESS},
-        health::HealthCheck,
+        health::{CheckStatus, HealthCheck},
     },
 };
 use lictor_core::{
@@ -282,6 +282,20 @@ impl SyncStep {
         }
     }
 
+    /// Returns the health updates within a rejected registration, whose earlier version stays in the
+    /// catalog. A passing check of another address says nothing about that version.
+    fn into_health_updates(self, node: &Node, state: &State) -> Vec<Self> {
+        let Self::Service(service, mut checks) = self else { return Vec::new() };
+        let stored = state.catalog.service(&node.name, &service.id);
+        let has_moved =
+            stored.is_none_or(|it| (&it.address, it.port) != (&service.address, service.port));
+        checks.retain(|it| {
+            state.catalog.is_health_update(&node.name, it)
+                && (!has_moved || it.status == CheckStatus::Critical)
+        });
+        checks.into_iter().map(Box::new).map(Self::Check).collect()
+    }
+
     /// Logs that the servers rejected this catalog write. COMPAT: the ACL messages are Consul's.
     fn log_rejection(&self, status: StatusCode, reason: &str) {
         match self {
@@ -426,7 +440,9 @@ pub async fn sync(
     let (first, others): (Vec<_>, Vec<_>) =
         steps.into_iter().partition(|step| *step == SyncStep::Node);
     let (mut refusal, mut result) = (None, Ok(()));
-    for group in [first, others] {
+    let mut groups = [first, others, Vec::new()];
+    for at in 0..groups.len() {
+        let group = std::mem::take(&mut groups[at]);
         let mut applied = stream::iter(group).map(&apply).buffer_unordered(MAX_CONCURRENT_WRITES);
         while let Some(applied) = applied.next().await {
             match applied {
@@ -435,7 +451,11 @@ pub async fn sync(
                 // too.
                 applied => match applied? {
                     (step, None) => written.add(step, &node, Instant::now()),
-                    (_, reason) => refusal = refusal.or(reason),
+                    (step, reason) => {
+                        let [.., health_updates] = &mut groups;
+                        health_updates.extend(step.into_health_updates(&node, &store.snapshot()));
+                        refusal = refusal.or(reason);
+                    }
                 },
             }
         }

@@ -466,3 +466,32 @@ async fn rejects_forwarded_requests_to_agent_local_routes() {
     }
     pair.stop().await;
 }
+
+#[tokio::test]
+async fn rejected_change_of_an_instance_does_not_freeze_its_health() {
+    let pair = ServerClientPair::start_with(|it| it.limits.quotas.checks = 3, |_| {}).await;
+    let register = async |tag: &str, count| {
+        let checks = (0..count).map(
+            |it| serde_json::json!({"CheckID": format!("c{it}"), "TTL": "1h", "Status": "passing"}),
+        );
+        let body =
+            serde_json::json!({"Name": "web", "Tags": [tag], "Checks": Vec::from_iter(checks)});
+        assert_eq!(
+            send(&pair.client, "PUT /v1/agent/service/register", &[], &body.to_string())
+                .await
+                .status,
+            200
+        );
+    };
+    let has =
+        async |status: &str| text(&pair.send("GET /v1/health/checks/web").await).contains(status);
+    register("old", 1).await;
+    pair.until(async || has("passing").await).await;
+    register("new", 5).await;
+    pair.until(async || pair.client.agent().local.refusal().is_some()).await;
+    for (verb, status) in [("fail", "critical"), ("pass", "passing")] {
+        assert_eq!(pair.send(&format!("PUT /v1/agent/check/{verb}/c0")).await.status, 200);
+        pair.until(async || has(status).await).await;
+    }
+    pair.stop().await;
+}
