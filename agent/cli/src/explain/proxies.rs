@@ -21,7 +21,8 @@ pub(super) fn proxy_findings(facts: &ExplainFacts) -> Vec<Finding> {
         (is_of_source || is_inbound && receives_calls(facts, service)) && is_called(upstream)
     };
     let unanswered = visible(&facts.traffic).into_iter().flat_map(|it| &it.unanswered);
-    let mut findings = proxies::findings(problems(facts).filter(is_on_path));
+    let of_new_calls = problems(facts).filter(|it| it.code != ProxyProblemCode::RevokedCaller);
+    let mut findings = proxies::findings(of_new_calls.filter(is_on_path));
     findings.extend(proxies::unanswered_finding(unanswered.filter(is_on_path)));
     findings
 }

@@ -107,6 +107,11 @@ impl StatusReporter {
         self.due = self.due.min(Instant::now() + REPORT_DELAY);
     }
 
+    pub(super) fn log_drain(&self, caller: &str) {
+        let StoreSidecarReportRequest { node, proxy_id, .. } = &self.identity;
+        tracing::warn!(node, proxy_id, caller, "draining an Envoy that has a revoked caller");
+    }
+
     /// Sets the problems that Envoy's own reports show.
     pub(super) fn set_findings<'a>(
         &mut self,
@@ -115,9 +120,9 @@ impl StatusReporter {
     ) {
         let problem =
             |code: Code, detail| ReportedProblem { code: code.into(), detail, ..<_>::default() };
-        let revoked = revoked_callers
-            .into_iter()
-            .map(|it| problem(Code::RevokedCaller, format!("a certificate of the service {it}")));
+        let revoked = revoked_callers.into_iter().map(|it| {
+            problem(Code::RevokedCaller, format!("a certificate of {it}, seen in the last minute"))
+        });
         let all = key_failures.map(|it| problem(Code::KeySetUnusable, it)).chain(revoked);
         let problems = Vec::from_iter(all.take(MAX_REPORTED_FAILURES));
         if problems != self.status.problems {

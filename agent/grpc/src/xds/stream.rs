@@ -136,12 +136,7 @@ impl EnvoyStream {
             && self.revoked_connections.record(mailbox, &caller.service, caller.needs_drain())
             && self.session.prepare_drain()
         {
-            let (service, caller) = (&self.service, &*caller.service);
-            tracing::warn!(
-                service,
-                caller,
-                "draining an Envoy that has a connection from a revoked certificate"
-            );
+            self.reporter.log_drain(&caller.service);
             self.revoked_connections.record_drain();
             self.publish()?;
         }

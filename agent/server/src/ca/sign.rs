@@ -56,7 +56,7 @@ pub struct ServiceGrant<'a> {
 }
 
 impl ServiceGrant<'_> {
-    pub(super) fn holder(&self) -> Option<HolderId> {
+    fn holder(&self) -> Option<HolderId> {
         self.pod.or(self.token.map(StoredToken::holder_id))
     }
 }
