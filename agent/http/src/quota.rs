@@ -2,7 +2,9 @@
 //!
 //! A command is first applied to a cheap copy of the state, so that a transaction is measured as a
 //! whole. Concurrent writes are each checked against the same earlier state, so together they can
-//! exceed a quota by their own size. A server's own registrations bypass this check.
+//! exceed a quota by their own size. A server's own registrations have only the check of shares.
+
+use std::sync::Arc;
 
 use lictor_api::types::security::{Rule, Violation};
 use lictor_config::runtime::Quotas;
@@ -27,20 +29,43 @@ pub struct QuotaExceeded {
 
 /// A write into the last tenth of a quota. That reserve is for tokens with at most a tenth of it.
 pub(super) struct ReserveUse {
-    after: Box<State>,
+    after: Arc<State>,
     kind: Stored,
     key: &'static str,
     share: usize,
 }
 
 impl ReserveUse {
+    /// Returns the reserves that any further instance or check would use.
+    pub(super) fn of_registrations(state: &Arc<State>, quotas: &Quotas) -> Vec<Self> {
+        let all = [
+            (Stored::Services, "services", quotas.services),
+            (Stored::Checks, "checks", quotas.checks),
+        ];
+        all.into_iter()
+            .filter(|&(kind, _, quota)| {
+                quota > 0 && state.usage().of(kind) >= quota - share_of(quota)
+            })
+            .map(|(kind, key, quota)| Self {
+                after: state.clone(),
+                kind,
+                key,
+                share: share_of(quota),
+            })
+            .collect()
+    }
+
     pub(super) fn check(&self, caller: &Caller) -> Option<Violation> {
         let Self { after, kind, key, share } = self;
         after.exceeds_share(caller, *kind, *share).then(|| {
-            let problem = format!("limits.quotas.{key} is over 90 % used, and the data of one token exceeds its share of {share}");
+            let problem = format!("limits.quotas.{key} is over 90 % used, and the data of one token exceeds a tenth of it");
             after.cluster.security.violation(Rule::QuotaShare, "", problem)
         })
     }
+}
+
+fn share_of(quota: usize) -> usize {
+    quota / 10
 }
 
 /// Checks that a command does not grow usage beyond `quotas`. Commands that reduce usage always
@@ -68,7 +93,7 @@ pub(super) fn check_quotas(
         (Stored::Checks, "checks", "the number of checks (one per 4 KiB)", quotas.checks),
         (Stored::Sessions, "sessions", "the number of sessions", quotas.sessions),
     ] {
-        let (would_be, share) = (tried.usage().of(kind), quota / 10);
+        let (would_be, share) = (tried.usage().of(kind), share_of(quota));
         if quota == 0 || would_be <= state.usage().of(kind) {
             continue;
         }
@@ -76,7 +101,7 @@ pub(super) fn check_quotas(
             return Err(QuotaExceeded { key, what, quota, would_be });
         }
         if would_be > quota - share {
-            reserves.push(ReserveUse { after: Box::new(tried.clone()), kind, key, share });
+            reserves.push(ReserveUse { after: Arc::new(tried.clone()), kind, key, share });
         }
     }
     Ok(reserves)

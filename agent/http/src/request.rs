@@ -214,12 +214,26 @@ impl Context {
         // block pod registration.
         if !matches!(self.caller.principal(), Principal::Operator) {
             let quotas = self.agent.config.load().limits.quotas;
-            for reserve in quota::check_quotas(&server.store().snapshot(), &command, &quotas)? {
-                let check = || self.enforce(|caller| Vec::from_iter(reserve.check(caller)));
-                lictor_runtime::pool::run(check).await?;
-            }
+            let reserves = quota::check_quotas(&server.store().snapshot(), &command, &quotas)?;
+            self.enforce_shares(reserves).await?;
         }
         Ok(server.commit(command).await?)
+    }
+
+    /// Applies the shares of quotas to a registration with this agent. A server syncs it without a token.
+    pub(super) async fn enforce_local_shares(&self) -> Result<(), HttpError> {
+        let Some(server) = self.agent.server() else { return Ok(()) };
+        let quotas = self.agent.config.load().limits.quotas;
+        let reserves = quota::ReserveUse::of_registrations(&server.store().snapshot(), &quotas);
+        self.enforce_shares(reserves).await
+    }
+
+    async fn enforce_shares(&self, reserves: Vec<quota::ReserveUse>) -> Result<(), HttpError> {
+        if reserves.is_empty() {
+            return Ok(());
+        }
+        let check = |caller: &Caller| reserves.iter().filter_map(|it| it.check(caller)).collect();
+        lictor_runtime::pool::run(|| self.enforce(check)).await
     }
 }
 

@@ -53,7 +53,10 @@ impl Violations {
         };
         let mut all = self.lock();
         let own = all.entry(caller).or_default();
-        own.retain(|(_, it)| (&it.rule, &it.service) != (&violation.rule, &violation.service));
+        own.retain(|(_, it)| {
+            (&it.rule, &it.service) != (&violation.rule, &violation.service)
+                || it.service.is_empty() && it.problem != violation.problem
+        });
         own.drain(..own.len().saturating_sub(MAX_PER_CALLER - 1));
         own.push((Instant::now(), violation));
         if all.len() > MAX_CALLERS {

@@ -544,8 +544,16 @@ fn duplicate_datacenter_finding(own: &AgentSelf) -> Option<Finding> {
 fn rejected_registration_finding(own: &AgentSelf) -> Option<Finding> {
     let reason = one_line(own.diagnosis.refusal.as_deref()?);
     let text = format!("the servers rejected some of this agent's registrations: {reason}");
-    let mend = "use a token with write permission: lictor acl set-agent-token agent TOKEN for the \
-                node, or the token field of a service definition";
+    // The agent has only the text of the servers' response.
+    let mend = match reason.contains("limits.quotas.") {
+        true => {
+            "deregister unused services, or raise that quota on the servers; the agent's log names the rejected ones"
+        }
+        false => {
+            "use a token with write permission: lictor acl set-agent-token agent TOKEN for the \
+             node, or the token field of a service definition"
+        }
+    };
     Some(Finding::new(Verdict::Broken, "registration", text, mend))
 }
 

@@ -190,6 +190,10 @@ async fn one_token_cannot_use_up_a_quota() {
                 mesh.expect(ROOT_TOKEN, &write("large", "large-root"), None).await;
             }
         }
+        let local = ("PUT /v1/agent/service/register".to_owned(), json!({"Name": "large-local"}));
+        mesh.expect(&large, &local, (profile == Profile::Strict).then_some("quota-share")).await;
+        let report = mesh.send(ROOT_TOKEN, &request("GET /v1/internal/security?all")).await;
+        assert_eq!(report.text().matches("quota-share").count(), writes.len());
         mesh.agent.stop().await;
     }
 }

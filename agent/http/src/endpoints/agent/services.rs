@@ -75,6 +75,7 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
     if !definition.name.is_empty() {
         let of_pod = definition.meta.contains_key(META_POD_UID);
         caller.authorize(&Access::Service { name: &definition.name, write: true, of_pod })?;
+        cx.enforce_local_shares().await?;
     }
     // COMPAT: if `?replace-existing-checks` is present, it counts as true unless its value is
     // explicitly false.
