@@ -33,7 +33,9 @@ fn only_a_restart_of_all_servers_waits_for_kubernetes() {
     }
 
     world.machines.iter_mut().for_each(Machine::kill);
-    world.machines.iter_mut().for_each(Machine::restart);
+    // A killed server may not know that the token is committed, so it needs a quorum to respond.
+    world.machines.iter_mut().for_each(Machine::relaunch);
+    world.machines.iter_mut().for_each(Machine::wait_for_http);
     world.wait_for_leader();
     let [check, doctor] = ["intention check web db", "doctor"]
         .map(|command| format!("{:?}", world.machines[0].sh(&format!("consul {command}"))));
