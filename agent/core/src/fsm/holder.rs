@@ -139,11 +139,10 @@ pub(super) fn restore(state: &mut State, change: &mut Change<'_>, saved: &Holder
 }
 
 pub fn is_prunable(state: &State, now: u64) -> bool {
-    state
-        .holders
-        .rows()
-        .values()
-        .any(|it| it.holder.until <= now || needs_extension(state, &it.holder, now))
+    state.holders.rows().values().any(|it| {
+        it.holder.until <= now && !it.holder.is_lasting_tombstone()
+            || needs_extension(state, &it.holder, now)
+    })
 }
 
 /// Removes the expired rows. Those without an end get `end`. Returns whether anything changed.
@@ -155,8 +154,11 @@ pub(super) fn prune(state: &mut State, change: &mut Change<'_>, now: u64, end: u
             state.holders.set(change, Holder { until, ..holder.clone() }, 0);
         } else if holder.until == 0 {
             state.holders.set(change, Holder { until: end, ..holder.clone() }, 0);
-        } else if holder.has_expired(now) {
+        } else if holder.has_expired(now) && !holder.is_lasting_tombstone() {
             state.holders.remove(change, holder);
+            if let Some(tombstone) = holder.lasting_tombstone() {
+                merge(state, change, &tombstone, 0);
+            }
         }
     }
     is_due

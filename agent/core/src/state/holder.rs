@@ -113,6 +113,22 @@ impl Holder {
         (1..=now).contains(&self.until)
     }
 
+    /// Returns what stays of an expired row. A cut-off secondary still signs for a global token.
+    pub fn lasting_tombstone(&self) -> Option<Self> {
+        let HolderKind::Token { accessor, .. } = &self.kind else { return None };
+        // The secret may belong to a new token by now.
+        let kind = HolderKind::Token { accessor: accessor.clone(), fingerprint: 0 };
+        (self.global.is_some() && self.cause.is_some()).then(|| Self {
+            kind,
+            services: Vec::new(),
+            ..self.clone()
+        })
+    }
+
+    pub fn is_lasting_tombstone(&self) -> bool {
+        self.services.is_empty() && matches!(self.kind, HolderKind::Token { fingerprint: 0, .. })
+    }
+
     /// Both must have the same key.
     #[must_use]
     pub fn merged(&self, other: &Self) -> Self {

@@ -126,10 +126,10 @@ impl Holders {
     }
 
     /// Returns the Unix time up to which the tombstones of global tokens may have been evicted.
-    /// The newer tombstones expire later, so their number stays high while an evicted one matters.
+    /// A late report turns a tombstone into a full row, so their number can fall below the limit.
     pub fn evicted_until(&self) -> Option<u64> {
         let oldest = self.global_tombstones.get_min()?;
-        (self.global_tombstones.len() > MAX_TOMBSTONES / 2).then_some(oldest.0)
+        (self.global_tombstones.len() > MAX_TOMBSTONES / 10 * 9).then_some(oldest.0)
     }
 
     /// Returns the row's holder after merging `incoming`, or `None` if that changes nothing.

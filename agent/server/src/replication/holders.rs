@@ -48,7 +48,9 @@ impl Changes {
     /// Returns the new and changed holders, without waiting.
     pub fn take(&mut self, state: &State) -> Vec<Holder> {
         let (old, new) = (std::mem::replace(&mut self.0, state.holders.rows().clone()), &self.0);
-        changed_keys(&old, new).filter_map(|key| Some(new.get(&key)?.holder.clone())).collect()
+        let changed = changed_keys(&old, new).filter_map(|key| Some(&new.get(&key)?.holder));
+        let now = unix_now();
+        changed.filter(|it| !it.has_expired(now)).cloned().collect()
     }
 
     /// Cancel safe.
@@ -181,6 +183,10 @@ impl Secondary {
                     received.get(&it.key()).is_none_or(|theirs| theirs.merged(it) != *theirs)
                 });
                 received.clear();
+                // The primary would take the tokens that it has never had for deleted ones.
+                if !own.is_empty() && self.has_own_acl_data(&self.server.store().snapshot()) {
+                    own.iter_mut().for_each(|it| it.global = None);
+                }
                 self.share(&server, &own).await?;
                 backoff.reset_delay();
                 self.progress.holders.confirm(0, HEARTBEAT_INTERVAL);

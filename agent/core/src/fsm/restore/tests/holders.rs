@@ -90,6 +90,39 @@ fn deleted_token_stays_revoked_while_it_or_a_certificate_exists() {
 }
 
 #[test]
+fn deletion_reaches_a_secondary_after_a_long_outage() {
+    for was_reported in [false, true] {
+        let (mut primary, mut secondary) = (datacenter(3), datacenter(3));
+        let token = Token { accessor_id: "a".into(), ..<_>::default() };
+        let token = StoredToken { token, secret_hash: [7; 32], expires: None };
+        let renew = |day| {
+            HolderCommand::Record(Holder::of_token(&token, day * DAY).for_service("web")).into()
+        };
+        primary.apply(Command::Acl(AclCommand::SetToken {
+            token: Box::new(token.clone()),
+            replaces: false,
+        }));
+        secondary.apply(renew(3));
+        if was_reported {
+            copy(&secondary, &mut primary);
+        }
+        let deletion = AclCommand::DeleteTokens(vec!["a".into()]);
+        primary.apply(deletion.with_revocation(&primary.state, Cause::Deleted, 1));
+        prune(&mut primary, 30);
+        assert!(primary.state.holders.revoked().by_service.is_empty());
+        assert!(!crate::fsm::holder::is_prunable(&primary.state, 31 * DAY));
+
+        secondary.apply(renew(33));
+        copy(&secondary, &mut primary);
+        copy(&primary, &mut secondary);
+        for server in [&mut primary, &mut secondary] {
+            prune(server, 32);
+            assert!(server.state.holders.revoked().of_service("web").is_some());
+        }
+    }
+}
+
+#[test]
 fn other_datacenters_follow_the_status_of_a_pod() {
     let (mut own, mut other) = (datacenter(9), datacenter(3));
     let uid = "0d1b2ad7-8e6e-4a3c-9a59-0f0c0f3b2a11";
