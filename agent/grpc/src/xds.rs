@@ -82,12 +82,14 @@ impl XdsService {
         if request.uri().path() != DELTA_PATH {
             return Err(Status::unimplemented("set the api_type of ads_config to DELTA_GRPC"));
         }
-        let (metadata, extensions, body) = Request::from_http(request).into_parts();
+        let uri = request.uri().clone();
+        let (metadata, mut extensions, body) = Request::from_http(request).into_parts();
+        extensions.insert(uri);
         let head = Request::from_parts(metadata, extensions, ());
         match self {
             Self::Server(server) => server.serve(head, body).await,
             Self::Relay(relay, reports) => {
-                let opening = reports.attach(head.metadata(), Opening::read(body).await?);
+                let opening = reports.attach(&head, Opening::read(body).await?);
                 relay::forward(&relay, head, opening).await
             }
         }
@@ -167,7 +169,7 @@ impl XdsServer {
         let policy = crate::relay::client_policy(head.metadata());
         let watch = Watch::new(&self.agent, requester, target, capabilities(), policy, slot)?;
         let opening = match &self.reports {
-            Some(reports) => reports.attach(head.metadata(), opening),
+            Some(reports) => reports.attach(&head, opening),
             None => opening,
         };
         let stream = EnvoyStream::new(self.agent.clone(), watch, reporter, opening)?;

@@ -23,6 +23,7 @@ pub struct Translator {
     version: Option<EnvoyVersion>,
     connection_ticket: Option<String>,
     revoked: RevokedCallers,
+    unreported_caller: Option<Arc<str>>,
     settings: Option<Settings>,
     redirection: Option<Redirection>,
     certificate: Group,
@@ -40,6 +41,7 @@ impl Translator {
             version,
             connection_ticket: None,
             revoked: RevokedCallers::default(),
+            unreported_caller: None,
             settings: None,
             redirection: None,
             certificate: Group::default(),
@@ -51,7 +53,7 @@ impl Translator {
         }
     }
 
-    /// Must precede the first update. An older client agent sends no ticket, and takes no reports.
+    /// Must precede the first update. The ticket is empty if Envoy cannot report to its agent.
     pub fn set_connection_ticket(&mut self, ticket: &str) {
         let is_valid = (1..=MAX_TICKET_BYTES).contains(&ticket.len())
             && ticket.bytes().all(|it| it.is_ascii_hexdigit());
@@ -60,6 +62,25 @@ impl Translator {
 
     pub fn revoked_caller(&self, mailbox: &str) -> Option<&RevokedCaller> {
         self.revoked.get(mailbox)
+    }
+
+    /// Returns the service of a newly revoked token whose connections Envoy cannot report.
+    pub fn take_unreported_caller(&mut self) -> Option<Arc<str>> {
+        self.unreported_caller.take()
+    }
+
+    fn set_revoked(&mut self, revoked: RevokedCallers) {
+        if self.connection_ticket.is_none() && revoked.depends_on_reports() {
+            self.inbound.report_ignored(
+                "Envoy cannot report its connections, so those of revoked callers may stay open: \
+                 upgrade its agent, and start it with lictor connect envoy"
+                    .to_owned(),
+            );
+            if self.settings.is_some() {
+                self.unreported_caller = revoked.ended_token_since(&self.revoked);
+            }
+        }
+        self.revoked = revoked;
     }
 
     pub fn set_certificate(&mut self, leaf: &LeafCert) {
@@ -79,7 +100,7 @@ impl Translator {
             self.inbound = Group::default();
             let settings = Settings::new(config, Features::of(self.version), &mut self.inbound);
             self.inbound.add(tls::roots(tls::UPSTREAM_ROOTS, settings.anchors.for_all_upstreams()));
-            self.revoked = RevokedCallers::of(config);
+            self.set_revoked(RevokedCallers::of(config));
             let mut reporting = settings.clone();
             reporting.connection_ticket.clone_from(&self.connection_ticket);
             inbound::translate(config, &self.revoked, &reporting, &mut self.inbound);

@@ -18,7 +18,7 @@ use lictor_http::server::LOGS_SERVICE;
 use lictor_xds::{ConnectionReport, KeyReport, Request};
 use prost::Message as _;
 use tokio::{sync::mpsc, time::timeout};
-use tonic::{Status, body::Body, metadata::MetadataMap};
+use tonic::{Status, body::Body};
 
 use super::Opening;
 use crate::{
@@ -52,10 +52,10 @@ struct Subscription {
 impl Reports {
     pub(super) fn attach(
         &self,
-        metadata: &MetadataMap,
+        head: &tonic::Request<()>,
         Opening { node, first, mut rest }: Opening,
     ) -> Opening {
-        let secret = presented_secret(metadata, None).unwrap_or_default();
+        let secret = presented_secret(head.metadata(), None).unwrap_or_default();
         let derived = lictor_cluster::acl::hash(&format!("connections\n{secret}\n{}", node.id));
         let derived = u128::from_be_bytes(std::array::from_fn(|at| derived[at]));
         let tickets = [rand::random(), derived].map(|it| format!("{it:032x}"));
@@ -64,7 +64,11 @@ impl Reports {
             self.senders().entry(ticket.clone()).or_default().push(sender.clone());
         }
         // Protobuf merges concatenated messages.
-        let [report_ticket, connection_ticket] = tickets.clone();
+        let [report_ticket, mut connection_ticket] = tickets.clone();
+        // Envoy sends its cluster's name as the authority. It drops reports for an unknown cluster.
+        if head.extensions().get().and_then(http::Uri::host) != Some(ConnectionReport::CLUSTER) {
+            connection_ticket.clear();
+        }
         let addition = Request { report_ticket, connection_ticket, ..Request::default() };
         let first = [&*first, &addition.encode_to_vec()].concat().into();
         let mut subscription = Subscription { all: self.clone(), tickets, requests };
@@ -170,10 +174,21 @@ mod tests {
     use super::*;
 
     fn open(all: &Reports, token: &str) -> Opening {
-        let mut metadata = MetadataMap::new();
-        metadata.insert("x-consul-token", token.parse().unwrap());
+        open_through("local_agent", all, token)
+    }
+
+    #[test]
+    fn bootstrap_with_another_cluster_gets_no_connection_ticket() {
+        let opening = open_through("control-plane", &Reports::default(), "a");
+        assert_eq!(Request::decode(opening.first).unwrap().connection_ticket, "");
+    }
+
+    fn open_through(cluster: &'static str, all: &Reports, token: &str) -> Opening {
+        let mut head = tonic::Request::new(());
+        head.metadata_mut().insert("x-consul-token", token.parse().unwrap());
+        head.extensions_mut().insert(http::Uri::from_static(cluster));
         let rest = stream::pending().boxed();
-        all.attach(&metadata, Opening { node: <_>::default(), first: Bytes::new(), rest })
+        all.attach(&head, Opening { node: <_>::default(), first: Bytes::new(), rest })
     }
 
     #[tokio::test]

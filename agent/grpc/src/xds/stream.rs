@@ -166,6 +166,11 @@ impl EnvoyStream {
         if self.watch.target().subject().service() != self.service {
             return Err(Status::unavailable("the sidecar was registered for another service"));
         }
+        if let Some(caller) = self.translator.take_unreported_caller()
+            && self.session.prepare_drain()
+        {
+            self.reporter.log_drain(&caller);
+        }
         if let Some(resources) = self.translator.resources() {
             self.session.set_resources(resources);
         }

@@ -45,8 +45,6 @@ use crate::{
     message::{duration, pack},
 };
 
-/// Also in Consul's bootstrap file.
-const AGENT_CLUSTER: &str = "local_agent";
 const LINE_FORMAT: &str = "%DOWNSTREAM_PEER_SERIAL% %DOWNSTREAM_PEER_URI_SAN%";
 const BATCH_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -82,6 +80,8 @@ struct Text {
 }
 
 impl ConnectionReport {
+    /// The agent's cluster, also in Consul's bootstrap file.
+    pub const CLUSTER: &str = "local_agent";
     pub const TICKET_HEADER: &str = "x-lictor-ticket";
     /// The time between two reports of one connection.
     pub const INTERVAL: Duration = Duration::from_secs(15);
@@ -143,7 +143,7 @@ fn add_log(logs: &mut Vec<AccessLog>, periodic: AccessLogType, ticket: &str, set
 
 #[expect(deprecated, reason = "older versions of Envoy have only `common_config`")]
 fn logger(ticket: &str, settings: &Settings) -> OpenTelemetryAccessLogConfig {
-    let agent = EnvoyGrpc { cluster_name: AGENT_CLUSTER.to_owned(), ..<_>::default() };
+    let agent = EnvoyGrpc { cluster_name: ConnectionReport::CLUSTER.to_owned(), ..<_>::default() };
     let key = ConnectionReport::TICKET_HEADER.to_owned();
     let grpc_service = Some(GrpcService {
         target_specifier: Some(TargetSpecifier::EnvoyGrpc(agent)),

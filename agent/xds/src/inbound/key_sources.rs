@@ -84,6 +84,12 @@ pub(super) fn translate(
             "FetchAsynchronously of the jwt-provider {name:?} has no effect: it needs Envoy 1.36"
         ));
     }
+    if can_refresh && remote.max_retries > 0 && remote.retry_base_interval_ms > 0 {
+        group.report_ignored(format!(
+            "RetryPolicyBackOff of the jwt-provider {name:?} has no effect on the refresh of \
+             cached keys: Envoy retries it within 250 ms"
+        ));
+    }
     let refresh_name = refresh_name?;
     // A cluster never changes, because that would fail the requests that wait for its keys.
     let server = Content::new(key_set_cluster("", remote)?.encode_to_vec()).version;

@@ -28,6 +28,7 @@ pub struct RevokedCaller {
     pub service: Arc<str>,
     /// The index of an administrator's revocation, or 0.
     withdrawn_at: u64,
+    is_pod: bool,
 }
 
 impl RevokedCaller {
@@ -44,19 +45,21 @@ pub(crate) struct RevokedCallers(BTreeMap<String, RevokedCaller>);
 impl RevokedCallers {
     pub(crate) fn of(config: &ProxyConfig) -> Self {
         let (callers, mut all) = (Sources::with_open_streams(&config.policy), Vec::new());
-        let caller = |service: &Arc<str>, withdrawn_at| RevokedCaller {
+        let caller = |service: &Arc<str>, withdrawn_at, is_pod| RevokedCaller {
             service: service.clone(),
             withdrawn_at,
+            is_pod,
         };
         for (service, pods) in &config.policy.revocations {
             let service = Arc::from(service.as_str());
-            all.extend(pods.keys().map(|id| (id.mailbox(&service), caller(&service, 0))));
+            all.extend(pods.keys().map(|id| (id.mailbox(&service), caller(&service, 0, true))));
         }
         for (service, ids) in &config.revoked.by_service {
             if service.as_str() == ANY || callers.admits(service.as_str()) {
                 let service = Arc::from(service.as_str());
                 all.extend(
-                    ids.iter().map(|(id, index)| (id.mailbox(&service), caller(&service, *index))),
+                    ids.iter()
+                        .map(|(id, index)| (id.mailbox(&service), caller(&service, *index, false))),
                 );
             }
         }
@@ -65,6 +68,16 @@ impl RevokedCallers {
 
     pub(crate) fn get(&self, mailbox: &str) -> Option<&RevokedCaller> {
         self.0.get(mailbox)
+    }
+
+    pub(crate) fn depends_on_reports(&self) -> bool {
+        self.0.values().any(RevokedCaller::needs_drain)
+    }
+
+    /// Returns the service of a token that has ended since `earlier`.
+    pub(crate) fn ended_token_since(&self, earlier: &Self) -> Option<Arc<str>> {
+        let mut ended = self.0.iter().filter(|(_, it)| it.needs_drain() && !it.is_pod);
+        ended.find(|it| earlier.get(it.0).is_none()).map(|it| it.1.service.clone())
     }
 
     pub(super) fn mailboxes(&self) -> impl Iterator<Item = String> {

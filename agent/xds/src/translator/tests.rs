@@ -213,3 +213,25 @@ fn redundant_intention_replaces_no_tcp_listener() {
     );
     assert_ne!(listener(&[("a.prod", false), ("*.prod", true)]), plain);
 }
+
+#[test]
+fn envoy_without_reports_is_named_and_drains_once_for_an_ended_token() {
+    let mut ended = config();
+    ended
+        .revoked
+        .by_service
+        .entry(serde_json::from_value("*".into()).unwrap())
+        .or_default()
+        .insert(lictor_api::holder::HolderId(1), 0);
+    for ticket in ["", "1f"] {
+        let mut translator = Translator::new(Some(VERSION));
+        translator.set_connection_ticket(ticket);
+        let drains = [&config(), &ended, &ended].map(|config| {
+            translator.update(Some(config), upstreams(&[]));
+            translator.take_unreported_caller().is_some()
+        });
+        assert_eq!(drains, [false, ticket.is_empty(), false]);
+        let problems = messages(&translator.resources().unwrap()).concat();
+        assert_eq!(problems.contains("cannot report"), ticket.is_empty());
+    }
+}
