@@ -31,7 +31,7 @@ pub struct SecuritySettings {
 
 macro_rules! rules {
     ($($variant:ident = $name:literal, $profile:ident, $fix:literal;)*) => {
-        /// A rule that separates teams. `lictor_mesh::security` has the checks.
+        /// A rule of a profile. `lictor_mesh::security` has most checks.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Rule { $($variant),* }
 
@@ -63,16 +63,32 @@ rules! {
         "use another name, or a token that may write both spellings";
     SubsetShare = "subset-share", Consul,
         "use fewer subsets, or narrower filters";
+    AutoEncryptNames = "auto-encrypt-names", Strict,
+        "remove the name from auto_encrypt.dns_san, or list its suffix in auto_encrypt.dns_suffixes on the servers";
     DirectAddress = "direct-address", Strict,
         "use another address, or turn off DialedDirectly";
     EntryShare = "entry-share", Strict,
         "delete unused entries, or use a token with 'mesh:write'";
     EntrySpelling = "entry-spelling", Strict,
         "use one spelling everywhere, or a token that may write both";
+    EnvoyBootstrap = "envoy-bootstrap", Strict,
+        "remove the key, or start lictor connect envoy with -allow-bootstrap-overrides";
     GatewayConditions = "gateway-conditions", Strict,
         "remove that target, or let its owner create an allow intention from the forwarding service";
+    GlobalSecrets = "global-secrets", Strict,
+        "use a token that has 'acl:write' in the primary datacenter";
+    InlineKeys = "inline-keys", Strict,
+        "use a token with 'mesh:write'";
+    KeyFiles = "key-files", Strict,
+        "start the gateway with -key-directory for that file's directory";
     MeshGateways = "mesh-gateways", Strict,
         "add the name to security.mesh_gateways on the servers, or give its token 'mesh:write'";
+    OptionalAuthorization = "optional-authorization", Strict,
+        "set Required = true on the extension";
+    PermissiveMode = "permissive-mode", Strict,
+        "remove MutualTLSMode, or set AllowEnablingPermissiveMutualTLS in the mesh entry";
+    PlaintextKeys = "plaintext-keys", Strict,
+        "use TLS for this connection and between agents";
     QuotaShare = "quota-share", Strict,
         "delete unused data, or raise the quota on the servers";
     RequiredAuthorization = "required-authorization", Strict,
@@ -81,6 +97,10 @@ rules! {
         "give the token a service rule with this exact name, or use another name";
     TokenRevocation = "token-revocation", Strict,
         "give the proxy a valid token";
+    TrustedProxies = "trusted-proxies", Strict,
+        "list the load balancers' networks in TrustedProxies";
+    VerifiedFederation = "verified-federation", Strict,
+        "set verify_incoming and verify_server_hostname in tls.internal_rpc on all servers";
     WildcardLinks = "wildcard-links", Strict,
         "name the service in the terminating-gateway entry, or use another address";
 }
