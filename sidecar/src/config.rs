@@ -67,6 +67,17 @@ pub struct Servers {
     pub state_file: Option<StateFile>,
     /// Whether the agent may not know the proxy until the servers are back.
     pub registers_later: bool,
+    /// The directories from which a terminating gateway may read private keys.
+    pub key_directories: Vec<String>,
+}
+
+/// Parses an item of [`Servers::key_directories`].
+///
+/// # Errors
+/// The path is relative or contains `..`.
+pub fn parse_key_directory(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.starts_with('/') && text.split('/').all(|part| part != "..");
+    is_valid.then(|| text.to_owned()).ok_or("expected an absolute path without '..'")
 }
 
 /// Settings for verifying the servers' certificate.

@@ -40,7 +40,7 @@ use lictor_api::{
 use lictor_runtime::memory::memory_bytes;
 use lictor_sidecar::{
     Config, annotations,
-    config::{AnnotationsFile, Limits, Servers, Source, Subject, Upstreams},
+    config::{AnnotationsFile, Limits, Servers, Source, Subject, Upstreams, parse_key_directory},
     metrics::Metrics,
     pod::Settings,
     state_file::StateFile,
@@ -182,6 +182,10 @@ struct ProxyFlags {
     /// none [default: $STATE_DIRECTORY; in a pod /var/run/lictor-state]
     #[arg(long, env = "LICTOR_STATE_DIR", value_name = "DIR")]
     state_dir: Option<String>,
+    /// Directory that may hold the key files of a terminating gateway's links; repeatable [default:
+    /// any; under the strict profile /consul/userconfig]
+    #[arg(long, env = "LICTOR_KEY_DIRECTORY", value_name = "DIR", value_parser = parse_key_directory)]
+    key_directory: Vec<String>,
     /// Time that a gateway keeps accepting connections after SIGTERM, before the drain; has no
     /// effect on a sidecar [default: 0s]
     #[arg(long, env = ENV_SHUTDOWN_DELAY, value_name = "DURATION")]
@@ -395,6 +399,7 @@ fn config_with_servers(
     if directory == of_pod && of_pod.is_some() {
         servers.state_file = servers.state_file.map(StateFile::in_memory);
     }
+    servers.key_directories = proxy.key_directory;
     let in_pod = |address: SocketAddr| pod.then_some(address);
     let annotations = proxy.annotations_file.or_else(|| pod.then(|| pod_file(ANNOTATIONS_FILE)));
     let upstreams = match annotations {

@@ -30,6 +30,12 @@ pub const ENVOY_ONLY_KEYS: [&str; 12] = [
     "envoy_tracing_json",
 ];
 
+/// Query parameter for reading `proxy-defaults`. Under the rule `envoy-bootstrap`, the response has
+/// only `Config` and [`RESTRICTED_FIELD`], even if the entry does not exist.
+pub const BOOTSTRAP_PARAMETER: &str = "envoy-bootstrap";
+/// Response field that is true if [`static_resource_keys`] need a local flag.
+pub const RESTRICTED_FIELD: &str = "IsBootstrapRestricted";
+
 /// Extensions that never reject traffic.
 const HARMLESS_EXTENSIONS: [&str; 2] = ["builtin/aws/lambda", "builtin/otel-access-logging"];
 /// `Config` keys that replace a listener or cluster, with its filters and TLS settings.
@@ -64,6 +70,15 @@ pub fn override_keys<'a>(
     let set = config.into_iter().filter(|(_, value)| !value.is_null() && **value != "");
     set.filter_map(|(key, _)| OVERRIDE_KEYS.into_iter().find(|it| it.eq_ignore_ascii_case(key)))
         .collect()
+}
+
+/// Returns the keys of an opaque `Config` that add arbitrary listeners or clusters to a bootstrap.
+pub fn static_resource_keys<'a>(
+    config: impl IntoIterator<Item = (&'a String, &'a Value)>,
+) -> Vec<&'static str> {
+    let keys = ["envoy_extra_static_clusters_json", "envoy_extra_static_listeners_json"];
+    let set = config.into_iter().filter(|(_, value)| !value.is_null() && **value != "");
+    set.filter_map(|(key, _)| keys.into_iter().find(|it| *it == key.as_str())).collect()
 }
 
 /// Names the settings of a proxy's registration that can restrict access and that sidecars ignore.

@@ -271,6 +271,7 @@ impl Watch {
             supports_namespace_wildcards: self.request.supports_namespace_wildcards,
             supports_sni: self.request.supports_sni,
             supports_address_guard: self.request.supports_address_guard,
+            key_directories: &self.request.key_directories,
             node: self.target.node(),
             viewer: viewer.as_ref(),
             remote: Some(&remote),

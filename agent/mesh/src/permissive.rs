@@ -1,7 +1,8 @@
 //! Checks that the `mesh` config entry allows a change to permissive mode.
 //!
 //! COMPAT: as in Consul, only the change is checked. An entry that is already permissive stays
-//! valid and editable when the `mesh` entry no longer allows the mode.
+//! valid and editable when the `mesh` entry no longer allows the mode. The rule `permissive-mode`
+//! makes its proxies require mTLS.
 
 use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry, MESH};
 use lictor_core::{
@@ -19,11 +20,7 @@ pub(crate) fn check_mode_change_allowed(
     let ConfigEntryCommand::Upsert { entry, .. } = &**command else { return Ok(()) };
     let stored = entries.get(entry.kind(), entry.name());
     let is_enabling = is_permissive(entry) && !stored.is_some_and(|stored| is_permissive(stored));
-    let is_allowed = entries.list(MESH).any(|entry| match &**entry {
-        ConfigEntry::MeshConfig(mesh) => mesh.allow_enabling_permissive_mutual_tls,
-        _ => false,
-    });
-    if is_allowed || !is_enabling {
+    if is_allowed(entries) || !is_enabling {
         return Ok(());
     }
     Err(InvalidEntry::Rule(
@@ -33,7 +30,14 @@ pub(crate) fn check_mode_change_allowed(
     ))
 }
 
-fn is_permissive(entry: &ConfigEntry) -> bool {
+pub(crate) fn is_allowed(entries: &ConfigEntries) -> bool {
+    entries.list(MESH).any(|entry| match &**entry {
+        ConfigEntry::MeshConfig(mesh) => mesh.allow_enabling_permissive_mutual_tls,
+        _ => false,
+    })
+}
+
+pub(crate) fn is_permissive(entry: &ConfigEntry) -> bool {
     match entry {
         ConfigEntry::ServiceDefaults(entry) => entry.mutual_tls_mode == "permissive",
         ConfigEntry::ProxyDefaults(entry) => entry.mutual_tls_mode == "permissive",

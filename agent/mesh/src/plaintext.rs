@@ -12,9 +12,12 @@ use lictor_api::{
         catalog::{NodeService, ServiceKind},
         config_entry::{GLOBAL, ProxyDefaults, ServiceDefaults},
         kubernetes::PodSettings,
+        security::Rule,
     },
 };
-use lictor_core::state::{ConfigEntries, State, service_route::StoredRoute};
+use lictor_core::state::{State, service_route::StoredRoute};
+
+use crate::permissive;
 
 /// The mesh addresses of one Kubernetes cluster.
 #[derive(Debug, Default)]
@@ -78,7 +81,7 @@ impl AddressIndex {
             let name = self.outside_endpoints.get(&address)?.clone();
             return Some(AddressName { name, requires_mtls: false });
         };
-        let requires_mtls = !is_permissive(&state.config_entries, name)
+        let requires_mtls = !is_permissive(state, name)
             && state.catalog.connect_instances(name).any(|it| is_transparent(it.service));
         Some(AddressName { name: name.clone(), requires_mtls })
     }
@@ -107,7 +110,7 @@ pub fn workload_name(pod: &str) -> &str {
 
 /// Returns whether callers can reach an instance of `service` without an intention.
 pub(crate) fn accepts_plaintext(state: &State, service: &str) -> bool {
-    is_permissive(&state.config_entries, service) || has_direct_proxy(state, service)
+    is_permissive(state, service) || has_direct_proxy(state, service)
 }
 
 /// Returns whether an instance of `service` does not use the transparent proxy.
@@ -121,7 +124,11 @@ fn is_transparent(proxy: &NodeService) -> bool {
 
 /// Returns whether `service` is in permissive mode. Its `service-defaults` entry takes
 /// precedence over `proxy-defaults`.
-pub(crate) fn is_permissive(entries: &ConfigEntries, service: &str) -> bool {
+pub(crate) fn is_permissive(state: &State, service: &str) -> bool {
+    let entries = &state.config_entries;
+    if state.cluster.security.enforces(Rule::PermissiveMode) && !permissive::is_allowed(entries) {
+        return false;
+    }
     let own = entries.find::<ServiceDefaults>(service).map(|entry| &entry.mutual_tls_mode);
     let global = entries.find::<ProxyDefaults>(GLOBAL).map(|entry| &entry.mutual_tls_mode);
     own.filter(|mode| !mode.is_empty()).or(global).is_some_and(|mode| mode == "permissive")

@@ -185,6 +185,8 @@ pub struct CompileOptions<'a> {
     pub supports_sni: bool,
     /// Whether a terminating gateway's version can refuse local addresses.
     pub supports_address_guard: bool,
+    /// The directories from which a terminating gateway may read private keys.
+    pub key_directories: &'a [String],
     /// The catalog node of a registered proxy. The node may supply the proxy's locality.
     pub node: Option<&'a str>,
     /// The caller whose ACL permissions decide which endpoints are included. `None` includes all
@@ -219,7 +221,7 @@ pub fn compile(
     if let Subject::Proxy(registered) = subject {
         let mut merged = registered.proxy.clone();
         central::merge(&state.config_entries, service, &mut merged);
-        inbound = Some(inbound::compile(&state.config_entries, registered, &merged));
+        inbound = Some(inbound::compile(state, topics, registered, &merged));
         redirection = Redirection::compile(&state.config_entries, topics, &merged, options);
     }
     let (policy, request_handling) = compile_inbound_rules(state, topics, subject, options);
@@ -339,7 +341,7 @@ fn compile_inbound_rules(
     }
     let handling =
         RequestHandling::compile(entries, topics, service, registration.as_deref(), &upstreams);
-    (policy, handling)
+    (policy, handling.with_profile(state))
 }
 
 fn proxy_locality(state: &State, subject: Subject<'_>, node: Option<&str>) -> Option<Locality> {

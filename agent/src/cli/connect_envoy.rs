@@ -151,6 +151,10 @@ Examples:
 impl EnvoyCommand {
     fn check_flags(&self) -> anyhow::Result<()> {
         self.gateway_flags.check()?;
+        ensure!(
+            !self.bootstrap || self.gateway_flags.key_directory.is_empty(),
+            "A bootstrap file contains no key directories. Pass --key-directory to lictor-sidecar."
+        );
         let is_gateway = self.gateway_flags.kind().is_some();
         if is_gateway {
             let sidecar_for = non_empty_flag(&self.sidecar_for);
@@ -332,12 +336,18 @@ impl EnvoyCommand {
         }
         self.log_step(&format!("looking up proxy {id:?} and proxy-defaults"));
         let found = lookup::sidecar(client, &id).await?;
-        let mut sidecar =
-            Sidecar { datacenter: found.datacenter, proxy: found.proxy.unwrap_or_default() };
+        let mut sidecar = Sidecar {
+            datacenter: found.datacenter,
+            proxy: found.proxy.unwrap_or_default(),
+            ..Sidecar::default()
+        };
         let defaults = Box::pin(lookup::defaults(client)).await;
         let has_servers = !defaults.as_ref().is_ok_and(|it| it.is_saved);
         match defaults {
-            Ok(defaults) => sidecar.merge_defaults(defaults.config),
+            Ok(defaults) => {
+                sidecar.is_restricted = defaults.is_restricted;
+                sidecar.merge_defaults(defaults.config);
+            }
             Err(error) => self
                 .report_missing_settings(&[format!("proxy-defaults cannot be read: {error:#}")])?,
         }

@@ -21,7 +21,7 @@ const SOURCE_WRAPPED_LINE_LENGTH: usize = 80;
 const VALUE_PLACEHOLDERS: [(&str, &[&str]); 10] = [
     ("FIELDS", &["append-filename"]),
     ("FILE", &["backup", "filename", "client-cert", "client-key"]),
-    ("DIR", &["ca-path"]),
+    ("DIR", &["ca-path", "key-directory"]),
     ("KEY", &["encrypt", "install", "remove", "use"]),
     ("SERVICE", &["sidecar-for"]),
     ("DATACENTER", &["intermediates-of"]),

@@ -11,6 +11,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
+    envoy_settings::BOOTSTRAP_PARAMETER,
     mesh::{ACL_TOKEN, saved::SERVER_WAIT},
     server::{
         PROTOCOL_VERSION,
@@ -73,7 +74,7 @@ pub(super) async fn keep_proxy_defaults(relay: &Relay, credentials: MetadataMap)
     let request = HttpRequest {
         protocol_version: PROTOCOL_VERSION,
         method: "GET".to_owned(),
-        uri: "/v1/config/proxy-defaults/global?stale".to_owned(),
+        uri: format!("/v1/config/proxy-defaults/global?stale&{BOOTSTRAP_PARAMETER}"),
         headers: Vec::from_iter(token.map(|value| Header { name: ACL_TOKEN.to_owned(), value })),
         datacenter: config.datacenter.clone(),
         node: config.node_name.clone(),

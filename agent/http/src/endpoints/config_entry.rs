@@ -7,6 +7,7 @@ use std::{
 
 use lictor_api::{
     ServiceName,
+    envoy_settings::{BOOTSTRAP_PARAMETER, RESTRICTED_FIELD},
     names::fold,
     types::config_entry::{
         ConfigEntry, InvalidEntry, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
@@ -14,6 +15,7 @@ use lictor_api::{
         kinds::{self, Field},
         unapplied::{self, Report},
     },
+    types::security::Rule,
 };
 use lictor_config::files;
 use lictor_core::{
@@ -268,6 +270,17 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
         .await?;
     authorize(&cx, kind, name, false)?;
     let entry = to_response_form(&cx, state, Vec::from_iter(entry)).await?.pop();
+    if kind == PROXY_DEFAULTS
+        && request.has(BOOTSTRAP_PARAMETER)
+        && cx.agent.store.snapshot().cluster.security.enforces(Rule::EnvoyBootstrap)
+    {
+        let config = match entry.as_deref() {
+            Some(ConfigEntry::ProxyDefaults(defaults)) => Some(&defaults.config),
+            _ => None,
+        };
+        let restricted = serde_json::json!({ "Config": config, RESTRICTED_FIELD: true });
+        return Ok(Response::json(&restricted)?.with_meta(&meta));
+    }
     let response = match entry {
         Some(entry) => Response::json(&entry)?,
         None => HttpError::NoEntry { kind: kind.into(), name: name.into() }.into_response(),

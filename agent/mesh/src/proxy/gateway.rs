@@ -40,6 +40,7 @@ use crate::{
     gateway::{Backend, GatewayRoutes, Guards, kubernetes, routes_from_entries},
     normalization::request_normalization,
     remote::RemoteKey,
+    security::settings::restrict_trust,
 };
 
 /// Maximum total encoded size of one gateway's JWT providers.
@@ -180,6 +181,7 @@ fn add_routes(
     let guards = Guards::new(service, &routes);
     let GatewayRoutes { mut listeners, virtual_hosts, backends } = routes;
     listeners.iter_mut().for_each(|listener| listener.addresses.clone_from(&addresses));
+    restrict_trust(state, &mut listeners);
     topics.add(Topic::ConfigKind(MESH.into()));
     gateway.settings = v1::Gateway {
         certificates: certificates::referenced_by(state, pod_gateway.as_ref(), &listeners),

@@ -6,10 +6,12 @@ use lictor_api::{
     contract::META_POD_UID,
     types::{
         catalog::{ConnectProxyConfig, ExposePath, NodeService},
+        config_entry::MESH,
         kubernetes::{PodSettings, PortProtocols},
+        security::Rule,
     },
 };
-use lictor_core::state::ConfigEntries;
+use lictor_core::state::{State, Topic, WatchSet};
 
 use super::{
     LOOPBACK,
@@ -25,10 +27,14 @@ const DEFAULT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Compiles the public listener of a registered proxy. `merged` is the proxy's configuration with
 /// `service-defaults` and `proxy-defaults` merged in.
 pub(super) fn compile(
-    entries: &ConfigEntries,
+    state: &State,
+    topics: &mut WatchSet,
     registered: &NodeService,
     merged: &ConnectProxyConfig,
 ) -> InboundListener {
+    if state.cluster.security.enforces(Rule::PermissiveMode) {
+        topics.add(Topic::ConfigKind(MESH.into()));
+    }
     let config = OpaqueConfig(&merged.config);
     let application = compile_application(merged);
     InboundListener {
@@ -48,12 +54,12 @@ pub(super) fn compile(
             .collect(),
         agent_address: None,
         metrics_address: config.non_empty_string("envoy_prometheus_bind_addr"),
-        pod: compile_pod(entries, registered),
+        pod: compile_pod(state, registered),
         application,
     }
 }
 
-fn compile_pod(entries: &ConfigEntries, registered: &NodeService) -> Option<Pod> {
+fn compile_pod(state: &State, registered: &NodeService) -> Option<Pod> {
     let settings = PodSettings::of(registered)?;
     Some(Pod {
         address: registered.address.clone(),
@@ -63,7 +69,7 @@ fn compile_pod(entries: &ConfigEntries, registered: &NodeService) -> Option<Pod>
         port_protocols: PortProtocols::of(registered),
         default_port_only: serves_default_port_only(registered),
         reports_refusals: false,
-        is_permissive: is_permissive(entries, &registered.proxy.destination_service_name),
+        is_permissive: is_permissive(state, &registered.proxy.destination_service_name),
     })
 }
 

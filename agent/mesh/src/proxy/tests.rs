@@ -68,6 +68,7 @@ const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_namespace_wildcards: true,
     supports_sni: true,
     supports_address_guard: true,
+    key_directories: &[],
     node: None,
     viewer: None,
 };

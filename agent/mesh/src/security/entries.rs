@@ -15,6 +15,7 @@ use lictor_core::{
 use super::{
     direct_addresses, is_administrator,
     names::{self, OWNED_KINDS, may_write},
+    settings,
 };
 use crate::{
     gateway::all_refusals,
@@ -35,7 +36,7 @@ pub fn check_entry_change(
     command: &Command,
 ) -> Vec<Violation> {
     if !OWNED_KINDS.contains(&kind) {
-        return Vec::new();
+        return Vec::from_iter(check_gateway(state, command));
     }
     let mut violations = names::check(state, caller, resource_of(kind), name);
     if let Some(stored) = find_foreign_entry(state, caller, kind, name) {
@@ -61,6 +62,12 @@ pub fn check_entry_change(
     violations.extend(change.check_other_backends());
     violations.extend(change.check_share());
     violations
+}
+
+fn check_gateway(state: &State, command: &Command) -> Option<Violation> {
+    let Command::ConfigEntry(change) = command else { return None };
+    let ConfigEntryCommand::Upsert { entry, .. } = &**change else { return None };
+    Some(Violation { affects_traffic: false, ..settings::check_trusted_proxies(state, entry)? })
 }
 
 /// A `cas` index that does not match yet can match when the command is applied.
@@ -132,8 +139,9 @@ impl Change<'_> {
         let name = self.name;
         let is_kept =
             |old| ext_authz_extensions(&self.next.config_entries, name).any(|it| it == old);
+        let requires_all = self.state.cluster.security.enforces(Rule::OptionalAuthorization);
         let is_weakened = ext_authz_extensions(&self.state.config_entries, name)
-            .any(|it| it.required && !is_kept(it));
+            .any(|it| (it.required || requires_all) && !is_kept(it));
         (is_weakened && !may_write(self.caller, Resource::Intention, name)).then(|| {
             let problem =
                 format!("the write changes or removes the required ext-authz of {name:?}");

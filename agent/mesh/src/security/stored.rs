@@ -9,10 +9,11 @@ use lictor_api::{
         security::{Rule, Violation},
     },
 };
+use lictor_core::state::{State, WatchSet};
 
-use super::{check_mesh_gateway, direct_addresses, links, names, subset_share};
+use super::{check_mesh_gateway, direct_addresses, links, names, settings, subset_share};
 use crate::{
-    gateway::{all_refusals, refusals_with},
+    gateway::{all_gateways, all_refusals, kubernetes, pod_gateway, refusals_with},
     inspection::Inspection,
     routing::service_key,
 };
@@ -30,7 +31,23 @@ pub fn in_traffic(Inspection { state, is_expired, .. }: Inspection<'_>) -> Vec<V
     violations.extend(
         mesh.reachable_services().filter_map(|it| links::check_addresses(state, it.as_str())),
     );
+    let entries = state.config_entries.all().take_while(|_| !is_expired());
+    violations.extend(entries.flat_map(|it| settings::check_entry(state, it)));
+    let gateways = all_gateways(state).into_iter().take_while(|_| !is_expired());
+    violations.extend(gateways.filter_map(|(_, name)| check_pod_gateway(state, name)));
     violations
+}
+
+fn check_pod_gateway(state: &State, name: &str) -> Option<Violation> {
+    let gateway = pod_gateway(state, name)?;
+    let routes = kubernetes::compile(state, &mut WatchSet::default(), &gateway);
+    routes.listeners.iter().any(settings::trusts_all).then(|| {
+        let problem = format!("the Gateway {name:?} has no trusted proxies for the PROXY protocol");
+        Violation {
+            fix: "set the annotation lictor.dev/gateway-trusted-proxies".to_owned(),
+            ..state.cluster.security.traffic_violation(Rule::TrustedProxies, name, problem)
+        }
+    })
 }
 
 /// Returns the registrations that only some tokens may repeat. The catalog does not know their tokens.
@@ -49,6 +66,10 @@ pub fn in_catalog(Inspection { state, is_expired, .. }: Inspection<'_>) -> Vec<V
             continue;
         }
         violations.extend(machines.find_map(|it| check_mesh_gateway(state, it.service)));
+        if !state.cluster.security.enforces(Rule::EnvoyBootstrap) {
+            let mut own = catalog.service_instances(service);
+            violations.extend(own.find_map(|it| settings::check_bootstrap(state, it.service)));
+        }
         violations.extend(names::check_suffix(state, service));
         let mut spellings =
             BTreeSet::from_iter(names::registered_spellings(state, service)).into_iter();
@@ -73,6 +94,7 @@ pub(crate) fn write_warnings(inspection: Inspection<'_>, entry: &ConfigEntry) ->
     if let ConfigEntry::ServiceResolver(resolver) = entry {
         violations.extend(subset_share::check(state, resolver));
     }
+    violations.extend(settings::check_authorization(state, entry));
     let enforced = violations.iter().filter(|it| it.is_enforced);
     enforced.map(|it| lictor_validation::printable(&it.to_string())).collect()
 }

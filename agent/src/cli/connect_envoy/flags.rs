@@ -19,6 +19,10 @@ pub(super) struct EnvoyFlags {
     /// Run Envoy even if its version is not supported
     #[arg(long)]
     pub(super) ignore_envoy_compatibility: bool,
+    /// Under the strict profile, apply the static listeners and clusters of the proxy's Config; they
+    /// can bypass intentions
+    #[arg(long)]
+    pub(super) allow_bootstrap_overrides: bool,
     /// File for the access log of Envoy's admin listener; no log by default
     #[arg(long)]
     pub(super) admin_access_log_path: Option<String>,
@@ -64,6 +68,7 @@ impl EnvoyFlags {
     pub(super) fn set_flags(&self) -> Vec<&'static str> {
         let bootstrap = set_names(&[
             ("-admin-access-log-path", is_set(&self.admin_access_log_path)),
+            ("-allow-bootstrap-overrides", self.allow_bootstrap_overrides),
             ("-envoy-ready-bind-address", is_set(&self.envoy_ready_bind_address)),
             ("-envoy-ready-bind-port", self.ready_port().is_some()),
             ("-omit-deprecated-tags", self.omit_deprecated_tags),

@@ -6,6 +6,7 @@ use anyhow::{Context, bail, ensure};
 use http::StatusCode;
 use lictor_api::{
     client::{Client, ClientError, Config, escape},
+    envoy_settings::{BOOTSTRAP_PARAMETER, RESTRICTED_FIELD},
     mesh::saved::{PROXY_DEFAULTS_PATH, SERVER_WAIT},
     types::{agent::AgentService, catalog::ServiceKind},
 };
@@ -52,6 +53,15 @@ pub(super) struct Defaults {
     pub(super) config: Map<String, Value>,
     /// True if the servers have not responded, and the agent has kept the entry.
     pub(super) is_saved: bool,
+    /// Whether the servers enforce the rule `envoy-bootstrap`.
+    pub(super) is_restricted: bool,
+}
+
+impl Defaults {
+    fn new(entry: &Value, is_saved: bool) -> Self {
+        let config = entry["Config"].as_object().cloned().unwrap_or_default();
+        Self { config, is_saved, is_restricted: entry[RESTRICTED_FIELD].as_bool() == Some(true) }
+    }
 }
 
 pub(super) async fn defaults(client: &Client) -> anyhow::Result<Defaults> {
@@ -61,28 +71,25 @@ pub(super) async fn defaults(client: &Client) -> anyhow::Result<Defaults> {
         && let Ok(entry) =
             client.get(PROXY_DEFAULTS_PATH, &[]).await.and_then(|it| it.success()?.document())
     {
-        return Ok(Defaults {
-            config: entry["Config"].as_object().cloned().unwrap_or_default(),
-            is_saved: true,
-        });
+        return Ok(Defaults::new(&entry, true));
     }
-    let config = match early {
+    let entry = match early {
         Ok(result) => result?,
         Err(_) => current.await?,
     };
-    Ok(Defaults { config, is_saved: false })
+    Ok(Defaults::new(&entry, false))
 }
 
-/// Returns the `Config` of the `proxy-defaults` entry, which the agent does not merge into a local
+/// Returns the `proxy-defaults` entry, which the agent does not merge into a local
 /// registration. Every token may read the entry, and a stale read needs no leader.
-async fn current_defaults(client: &Client) -> anyhow::Result<Map<String, Value>> {
+async fn current_defaults(client: &Client) -> anyhow::Result<Value> {
     let client = client.clone().with_timeout(SERVER_TIMEOUT);
-    let response = client.get("/v1/config/proxy-defaults/global", &[("stale", "")]).await?;
+    let query = [("stale", ""), (BOOTSTRAP_PARAMETER, "")];
+    let response = client.get("/v1/config/proxy-defaults/global", &query).await?;
     if response.status == StatusCode::NOT_FOUND {
-        return Ok(Map::new());
+        return Ok(Value::Null);
     }
-    let entry = response.success()?.document()?;
-    Ok(entry["Config"].as_object().cloned().unwrap_or_default())
+    Ok(response.success()?.document()?)
 }
 
 /// Looks up the agent's gRPC port. The plaintext port is preferred, because it needs no CA.

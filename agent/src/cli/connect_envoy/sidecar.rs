@@ -1,6 +1,9 @@
 //! Adds a sidecar's metrics, tracing and static resources to its bootstrap.
 
-use lictor_api::{envoy_settings::restricting_proxy_settings, types::catalog::ConnectProxyConfig};
+use lictor_api::{
+    envoy_settings::{restricting_proxy_settings, static_resource_keys},
+    types::{catalog::ConnectProxyConfig, security::Rule},
+};
 use lictor_sidecar::bootstrap::Bootstrap;
 use serde_json::{Map, Value, json};
 
@@ -17,6 +20,8 @@ const TEMPLATE_KEY: &str = "envoy_bootstrap_json_tpl";
 pub(super) struct Sidecar {
     pub(super) datacenter: String,
     pub(super) proxy: ConnectProxyConfig,
+    /// Whether static listeners and clusters need `-allow-bootstrap-overrides`.
+    pub(super) is_restricted: bool,
 }
 
 /// A bootstrap document, and the settings that it lacks.
@@ -43,6 +48,14 @@ impl Sidecar {
     ) -> anyhow::Result<Rendered> {
         let environment = |name: &str| std::env::var(name).ok();
         let (mut settings, mut errors) = Settings::parse(&self.proxy.config, &environment);
+        if self.is_restricted && !flags.allow_bootstrap_overrides {
+            settings.listeners.clear();
+            settings.clusters.clear();
+            let (rule, fix) = (Rule::EnvoyBootstrap.name(), Rule::EnvoyBootstrap.fix());
+            for key in static_resource_keys(&self.proxy.config) {
+                errors.push(format!("{key} is not allowed (security rule {rule}): {fix}"));
+            }
+        }
         settings.ready_address = flags.ready_address()?.or(settings.ready_address);
         let warnings = self.warnings(&settings, flags);
         let own = match bootstrap.admin.filter(|admin| admin.port() != 0) {

@@ -19,6 +19,10 @@ async fn build(flags: &str) -> Result<Bootstrap, String> {
 
 /// Renders the bootstrap of the service `web` with the given `Config`.
 fn render(config: &Value, flags: &str) -> Rendered {
+    render_with_rule(config, flags, false)
+}
+
+fn render_with_rule(config: &Value, flags: &str, is_restricted: bool) -> Rendered {
     let subcommand = command(flags);
     let bootstrap = Bootstrap {
         proxy_id: "web-proxy".to_owned(),
@@ -29,7 +33,7 @@ fn render(config: &Value, flags: &str) -> Rendered {
         admin: Some(subcommand.admin_bind),
         gateway_health_listener: None,
     };
-    let mut sidecar = Sidecar { datacenter: "dc1".to_owned(), ..Sidecar::default() };
+    let mut sidecar = Sidecar { datacenter: "dc1".to_owned(), is_restricted, ..Sidecar::default() };
     sidecar.merge_defaults(config.as_object().unwrap().clone());
     let rendered = sidecar.render(&bootstrap, &subcommand.envoy).unwrap();
     assert_eq!(Bootstrap::from_json(rendered.document.to_string().as_bytes()).unwrap(), bootstrap);
@@ -60,6 +64,25 @@ fn listeners_forward_to_the_admin_port_or_the_backend() {
 
     let errors = render(&config, "-admin-bind :0").errors;
     assert!(errors.concat().contains("-admin-bind"), "{errors:?}");
+}
+
+#[test]
+fn static_resources_need_the_flag_under_strict() {
+    for key in ["envoy_extra_static_clusters_json", "envoy_extra_static_listeners_json"] {
+        for (flags, is_applied) in [("", false), ("-allow-bootstrap-overrides", true)] {
+            let rendered = render_with_rule(&json!({ key: r#"{"name": "marker"}"# }), flags, true);
+            assert_eq!(rendered.document.to_string().contains("marker"), is_applied);
+            assert_eq!(rendered.errors.concat().contains(key), !is_applied);
+        }
+    }
+}
+
+#[test]
+fn key_directory_is_rejected_where_it_has_no_effect() {
+    let check = |flags: &str| command(&format!("-key-directory /keys {flags}")).check_flags();
+    check("-bootstrap=false -gateway terminating").unwrap();
+    check("-bootstrap=false -gateway mesh").unwrap_err();
+    check("-gateway terminating").unwrap_err();
 }
 
 #[test]

@@ -13,6 +13,7 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use lictor_api::{GoDuration, client::Client, spiffe::is_service_name};
 use lictor_cli::output;
+use lictor_sidecar::config::parse_key_directory;
 use serde_json::{Value, json};
 
 pub(crate) use self::kind::GatewayKind;
@@ -52,6 +53,10 @@ pub(crate) struct GatewayFlags {
     /// check; 6h by default
     #[arg(long)]
     deregister_after_critical: Option<GoDuration>,
+    /// With -gateway terminating: directory that may hold the key files of links; repeatable; by
+    /// default any, or /consul/userconfig under the strict profile
+    #[arg(long, value_parser = parse_key_directory)]
+    pub(crate) key_directory: Vec<String>,
 }
 
 /// The flags that select a gateway instance. Each command declares them, because sidecars use them
@@ -87,6 +92,10 @@ impl GatewayFlags {
 
     /// Rejects the flags that are unsupported or that contradict each other.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.key_directory.is_empty() || self.kind() == Some(GatewayKind::Terminating),
+            "-key-directory requires -gateway terminating"
+        );
         ensure!(
             !self.mesh_gateway || self.kind() == Some(GatewayKind::Mesh),
             "-mesh-gateway is a deprecated alias of -gateway mesh; remove it to run another kind"

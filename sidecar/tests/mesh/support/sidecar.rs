@@ -34,6 +34,7 @@ pub(crate) fn config(server: SocketAddr, service: &str) -> Config {
         source: Source::Servers(Servers {
             state_file: None,
             registers_later: false,
+            key_directories: Vec::new(),
             addresses: vec![format!("http://{server}").parse().unwrap()],
             tls: None,
             credential: Credential::Anonymous,

@@ -197,3 +197,15 @@ async fn one_token_cannot_use_up_a_quota() {
         mesh.agent.stop().await;
     }
 }
+
+#[tokio::test]
+async fn proxy_defaults_carry_the_bootstrap_rule() {
+    for except in [None, Some("envoy-bootstrap")] {
+        let mesh = SharedMesh::start(Profile::Strict, except.as_slice()).await;
+        let read = request("GET /v1/config/proxy-defaults/global?stale&envoy-bootstrap");
+        let defaults: Value = mesh.send(&mesh.blog, &read).await.json();
+        assert_eq!(defaults["Config"]["protocol"], "http");
+        assert_eq!(defaults["IsBootstrapRestricted"].is_null(), except.is_some());
+        mesh.agent.stop().await;
+    }
+}

@@ -24,7 +24,7 @@ use crate::{
     proxy::{
         CompileOptions, policy::Policy, request_handling::RequestHandling, settings::OpaqueConfig,
     },
-    security::links::grants_server_certificate,
+    security::{links::grants_server_certificate, settings::check_key_file},
 };
 
 /// Maximum number of services of one gateway. Each one has a certificate that must be renewed.
@@ -72,6 +72,10 @@ pub(super) fn compile(
         let Some(listing) = named.or(wildcard) else { continue };
         let settings = check_link(state, name, options.viewer, served).and_then(|()| {
             let tls = origin_tls(listing)?;
+            let violation = check_key_file(state, gateway, listing, options.key_directories);
+            if let Some(violation) = violation.filter(|it| it.is_enforced) {
+                return Err(violation.to_string());
+            }
             if refuses_local_addresses(state, listing) && !options.supports_address_guard {
                 return Err(OLD_GATEWAY.to_owned());
             }
@@ -138,7 +142,8 @@ fn compile_settings(
     let config = OpaqueConfig(&config);
     LinkSettings {
         policy: Policy::compile(state, topics, service, default_allow),
-        request_handling: RequestHandling::compile(entries, topics, service, None, &[]),
+        request_handling: RequestHandling::compile(entries, topics, service, None, &[])
+            .with_profile(state),
         max_connections: config.number("max_inbound_connections").unwrap_or_default(),
         idle_timeout: config.milliseconds("local_idle_timeout_ms"),
         tls,

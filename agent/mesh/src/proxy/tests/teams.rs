@@ -5,6 +5,7 @@ use lictor_core::fsm::{ClusterCommand, FEATURE_LEVEL};
 
 use super::{
     gateways::{api_snapshot, assert_wakes, http_listener, parents, registration, snapshot},
+    kubernetes::caller_proxy,
     transparent::state_with_services,
     *,
 };
@@ -12,7 +13,7 @@ use crate::{
     fixtures::{self, entry, inspect},
     intention,
     remote::resolver_targets,
-    security::stored,
+    security::{check_entry_change, stored},
 };
 
 fn upsert(kind: &str, name: &str, fields: Value) -> Command {
@@ -262,5 +263,96 @@ fn strict_links_need_no_write_permission_and_guard_the_wildcard() {
         assert!(
             matches!(&stored::in_traffic(inspect(&state, None))[..], [it] if it.service == "found")
         );
+    }
+}
+
+const PROFILES: [(Profile, bool); 2] = [(Profile::Consul, false), (Profile::Strict, true)];
+
+fn is_reported(state: &State, rule: &str) -> bool {
+    stored::in_traffic(inspect(state, None)).iter().any(|it| it.rule == rule)
+}
+
+#[test]
+fn optional_authorization_fails_closed_under_strict() {
+    let extension = json!({"Name": "builtin/ext-authz",
+        "Arguments": {"Config": {"GrpcService": {"Target": {"URI": "127.0.0.1:1"}}}}});
+    for (profile, is_strict) in PROFILES {
+        let mut state = mesh(profile);
+        apply(
+            &mut state,
+            upsert("service-defaults", "web", json!({"EnvoyExtensions": [extension]})),
+        );
+        let proxy = snapshot(&state, &web_proxy(), None).proxy.unwrap();
+        assert_eq!(proxy.external_authorization[0].allow_on_error, !is_strict);
+        assert_eq!(is_reported(&state, "optional-authorization"), !is_strict);
+    }
+}
+
+#[test]
+fn permissive_mode_ends_with_its_permission_under_strict() {
+    let permit = |it: bool| upsert("mesh", "mesh", json!({"AllowEnablingPermissiveMutualTLS": it}));
+    let is_permissive = |state: &State| {
+        snapshot(state, &caller_proxy(), None).proxy.unwrap().pod.unwrap().permissive
+    };
+    for (profile, is_strict) in PROFILES {
+        let mut state = mesh(profile);
+        apply(&mut state, permit(true));
+        apply(
+            &mut state,
+            upsert("service-defaults", "web", json!({"MutualTLSMode": "permissive"})),
+        );
+        assert!(is_permissive(&state) && !is_reported(&state, "permissive-mode"));
+        if is_strict {
+            assert_wakes(&mut state.clone(), &web_proxy(), permit(false));
+        }
+        apply(&mut state, permit(false));
+        assert_eq!(is_permissive(&state), !is_strict);
+        assert!(is_reported(&state, "permissive-mode"));
+    }
+}
+
+#[test]
+fn empty_trusted_proxies_are_rejected_and_match_no_peer_under_strict() {
+    let caller = caller_with_rules(r#"mesh = "write""#);
+    for clients in [json!({"TrustedHops": 1}), json!({"ProxyProtocol": true})] {
+        for (profile, is_strict) in PROFILES {
+            let mut state = with_orders_route(profile, "public", json!([{}]));
+            let mut listener = http_listener("public", 80, "");
+            listener["Clients"] = clients.clone();
+            let write = upsert("api-gateway", "edge", json!({"Listeners": [listener]}));
+            let found = check_entry_change(&state, &caller, "api-gateway", "edge", &write);
+            assert_eq!(found[0].is_enforced, is_strict);
+            apply(&mut state, write);
+            let compiled = api_snapshot(&state).gateway.unwrap().listeners.remove(0);
+            let trust = lictor_rules::gateway::ForwardingTrust::compile(&compiled).unwrap();
+            assert_eq!(trust.trusts([10, 0, 0, 1].into()), !is_strict);
+            assert!(is_reported(&state, "trusted-proxies"));
+        }
+    }
+}
+
+#[test]
+fn key_file_must_be_in_a_key_directory() {
+    for (profile, directory, file, is_served) in [
+        (Profile::Consul, None, "/etc/key", true),
+        (Profile::Consul, Some("/keys"), "/etc/key", false),
+        (Profile::Strict, None, "/etc/key", false),
+        (Profile::Strict, None, "/consul/userconfig/db/key", true),
+        (Profile::Strict, Some("/keys"), "/keys/db/key", true),
+        (Profile::Strict, Some("/keys"), "/keys/../etc/key", false),
+        (Profile::Strict, Some("/keys"), "/keys2/key", false),
+        (Profile::Strict, Some("/keys"), "keys/key", false),
+    ] {
+        let mut state = mesh(profile);
+        let instance = json!({"Service": "ledger", "Address": "10.0.0.9", "Port": 1});
+        fixtures::register_instance(&mut state, instance, "passing");
+        let link = json!({"Name": "ledger", "CAFile": "/ca", "CertFile": "/cert", "KeyFile": file});
+        apply(&mut state, upsert("terminating-gateway", "edge", json!({"Services": [link]})));
+        let directories = Vec::from_iter(directory.map(str::to_owned));
+        let options = CompileOptions { key_directories: &directories, ..TEST_OPTIONS };
+        let gateway = registration(ServiceKind::TerminatingGateway);
+        let update = TestStream::default().next_update(&state, &gateway, options).0.unwrap();
+        assert_eq!(update.linked_services[0].problem.is_empty(), is_served, "{profile} {file}");
+        assert_eq!(is_reported(&state, "key-files"), profile == Profile::Consul);
     }
 }
