@@ -275,7 +275,7 @@ impl BackgroundTasks {
         };
         let catalog = match &agent.views {
             Some(views) => alias::Catalog::Client(views.clone(), agent.acl.clone()),
-            None => alias::Catalog::Server(agent.store.clone()),
+            None => alias::Catalog::Server(agent.store.clone(), agent.acl.clone()),
         };
         let (watching, dialed, watchers) = (self.api(), own.clone(), tasks.clone());
         // Safe to restart after a panic: the old watches are cancelled, and each new watch calls

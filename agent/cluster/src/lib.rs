@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acl;
+pub mod federation;
 pub mod forward;
 pub mod message;
 pub mod prepared_query;

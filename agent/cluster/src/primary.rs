@@ -13,7 +13,10 @@ use lictor_api::{
         PROTOCOL_VERSION,
         v1::{self, replication_client::ReplicationClient},
     },
-    types::replication::{DETACH_COMMAND, FOLLOW_COMMAND},
+    types::{
+        replication::{DETACH_COMMAND, FOLLOW_COMMAND},
+        security::{Rule, SecuritySettings},
+    },
 };
 use lictor_config::RuntimeConfig;
 use lictor_core::state::{
@@ -33,6 +36,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
 use crate::{
+    federation,
     forward::{Forwarder, is_broken},
     message::{Request, Response},
 };
@@ -66,6 +70,9 @@ pub enum PrimaryProblem {
     LostWrites,
     #[error("runs a version that does not replicate config entries")]
     OldVersion,
+    /// Holds the description of this server's missing TLS settings.
+    #[error("is refused by the security rule verified-federation: {0}")]
+    Unverified(String),
 }
 
 impl PrimaryProblem {
@@ -78,6 +85,7 @@ impl PrimaryProblem {
             Self::Changed(_) => "is not the one that this datacenter replicated",
             Self::LostWrites => "has lost writes",
             Self::OldVersion => "runs an older version",
+            Self::Unverified(_) => "is refused by the security rule verified-federation",
         }
     }
 }
@@ -99,6 +107,7 @@ impl PrimaryError {
             PrimaryProblem::Replaced { .. } | PrimaryProblem::LostWrites => {
                 format!("restore the data of {primary}, and accept it with `{FOLLOW_COMMAND}`")
             }
+            PrimaryProblem::Unverified(_) => Rule::VerifiedFederation.fix().to_owned(),
             PrimaryProblem::OldVersion => {
                 format!("upgrade the servers of {primary}, or run `{DETACH_COMMAND}`")
             }
@@ -139,6 +148,14 @@ impl Primary {
 
     pub fn error(&self, problem: PrimaryProblem) -> PrimaryError {
         PrimaryError { datacenter: self.datacenter.clone(), problem }
+    }
+
+    /// Returns whether the profile forbids the connection to any server of the primary.
+    pub fn is_refused(&self, settings: &SecuritySettings) -> bool {
+        let servers = self.forwarder.servers().to_try(&self.datacenter);
+        servers
+            .iter()
+            .any(|it| federation::refusal(&self.forwarder, settings, it.address).is_some())
     }
 
     /// Connects to the cluster that this datacenter replicates.
@@ -183,7 +200,12 @@ impl Primary {
             let servers = self.forwarder.servers().to_try(&self.datacenter);
             let mut reason = "the WAN pool has no live server of it".to_owned();
             let (mut rejected, mut older) = (None, None);
+            let settings = self.store.snapshot().cluster.security.clone();
             for server in &servers {
+                if let Some(it) = federation::refusal(&self.forwarder, &settings, server.address) {
+                    rejected = Some(PrimaryProblem::Unverified(it.problem));
+                    continue;
+                }
                 let copied = [copy.entries.index, copy.acls.index];
                 match ProbedServer::probe(&self.forwarder, server, copied).await {
                     Ok(probed) => match &probed.description {

@@ -18,14 +18,18 @@ use std::{
 use lictor_api::{
     Secret,
     mesh::ACL_TOKEN,
+    names::prefix,
     server::{
         PROTOCOL_VERSION,
         v1::{self, auto_encrypt_client::AutoEncryptClient, auto_encrypt_server},
     },
-    types::acl::ANONYMOUS_SECRET,
+    types::{
+        acl::ANONYMOUS_SECRET,
+        security::{Rule, SecuritySettings, Violation},
+    },
 };
 use lictor_cluster::acl::Acl;
-use lictor_core::acl::Access;
+use lictor_core::acl::{self, Access};
 use lictor_node::Agent;
 use lictor_server::ca::CaError;
 use lictor_transport::{
@@ -49,6 +53,7 @@ const SIGN_TIMEOUT: Duration = Duration::from_secs(10);
 const SERVERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of DNS names and IP addresses in one request. Real agents need far fewer.
 const MAX_NAMES: usize = 64;
+const MAX_DNS_NAME_BYTES: usize = 253;
 
 pub(super) struct AutoEncrypt {
     agent: Arc<Agent>,
@@ -76,7 +81,7 @@ impl AutoEncrypt {
             let presented = request.metadata().get(ACL_TOKEN).and_then(|token| token.to_str().ok());
             let presented = presented.map(|token| Secret::new(token.to_owned()));
             let mut request = parse_request(request.into_inner())?;
-            authorize(&self.agent, presented.as_ref(), &request.node).await?;
+            let caller = authorize(&self.agent, presented.as_ref(), &request.node).await?;
             retain_own_names(&mut request, address, &config.tls.auto_names);
             add_loopback_names(&mut request);
             if request.datacenter != config.datacenter {
@@ -85,6 +90,12 @@ impl AutoEncrypt {
                     config.datacenter, request.datacenter
                 )));
             }
+            // A starting server has not applied the stored profile yet, so wait for its state.
+            authority.current_ca().await.map_err(|error| ca_error_status(&error))?;
+            let settings = self.agent.store.snapshot().cluster.security.clone();
+            let violation = check_suffixes(&request, &config.auto_encrypt.dns_suffixes, &settings);
+            let allowed = self.agent.violations.enforce(&caller, Vec::from_iter(violation));
+            allowed.map_err(|error| Status::permission_denied(error.to_string()))?;
             let signed =
                 authority.sign_agent(&request).await.map_err(|error| ca_error_status(&error))?;
             tracing::info!(node = request.node, "issued a certificate to a client agent");
@@ -106,9 +117,13 @@ impl auto_encrypt_server::AutoEncrypt for AutoEncrypt {
 }
 
 /// Checks that `token` has `node:write` on `node`. Always succeeds when ACLs are disabled.
-async fn authorize(agent: &Agent, token: Option<&Secret>, node: &str) -> Result<(), Status> {
+async fn authorize(
+    agent: &Agent,
+    token: Option<&Secret>,
+    node: &str,
+) -> Result<acl::Caller, Status> {
     if !agent.acl.is_enabled() {
-        return Ok(());
+        return Ok(lictor_cluster::acl::local());
     }
     // Fall back to the anonymous token, because other agents must not get the permissions of this
     // server's default token.
@@ -116,7 +131,26 @@ async fn authorize(agent: &Agent, token: Option<&Secret>, node: &str) -> Result<
     let caller = agent.acl.caller(Some(token)).await;
     let (_, caller) = caller.map_err(|error| Status::unauthenticated(error.to_string()))?;
     let access = Access::Node { name: &node.into(), write: true, synthetic: false };
-    caller.authorize(&access).map_err(|error| Status::permission_denied(error.to_string()))
+    caller.authorize(&access).map_err(|error| Status::permission_denied(error.to_string()))?;
+    Ok(caller)
+}
+
+/// Reports the first DNS name outside `suffixes`. A single label needs no suffix, because
+/// [`retain_own_names`] keeps only `localhost` and the node's name.
+fn check_suffixes(
+    request: &SignRequest,
+    suffixes: &[String],
+    settings: &SecuritySettings,
+) -> Option<Violation> {
+    let is_allowed = |name: &str| {
+        let name = name.trim_end_matches('.').to_ascii_lowercase();
+        let mut prefixes = suffixes.iter().filter_map(|it| name.strip_suffix(it.as_str()));
+        !name.contains('.') || prefixes.any(|it| it.ends_with('.'))
+    };
+    let name = request.dns_san.iter().find(|name| !is_allowed(name))?;
+    let [node, name] = [&request.node, name].map(|it| prefix(it, MAX_DNS_NAME_BYTES));
+    let problem = format!("the node {node:?} requests a certificate for {name:?}");
+    Some(settings.violation(Rule::AutoEncryptNames, "", problem))
 }
 
 /// Removes the subject alternative names that do not belong to the requesting node.

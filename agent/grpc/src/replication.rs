@@ -7,14 +7,14 @@ mod acl_stream;
 mod holders;
 mod shared_ca;
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
     query::Consistency,
     server::v1::{self, replication_server},
 };
-use lictor_cluster::acl;
+use lictor_cluster::{acl, federation};
 use lictor_core::state::{ConfigEntries, State, Topic, WatchSet, acl::SecretHash, view::View};
 use lictor_mesh::rebuild::Awaited;
 use lictor_node::Agent;
@@ -55,12 +55,27 @@ impl Replication {
         Self { agent, server, streams: ConnectionLimiter::with_connection_limits(MAX_STREAMS, 0) }
     }
 
+    /// Checks the profile before each message, so that a switch to strict also ends open streams.
+    fn recheck_profile<'a, T: Send + 'static>(
+        &self,
+        peer: Result<SocketAddr, Status>,
+        opened: ResponseFuture<'a, ResponseStream<T>>,
+    ) -> ResponseFuture<'a, ResponseStream<T>> {
+        let agent = self.agent.clone();
+        Box::pin(async move {
+            let peer = peer?;
+            let messages = opened.await?.into_inner();
+            let checked = messages.map(move |message| check_profile(&agent, peer).and(message));
+            Ok(Response::new(checked.boxed()))
+        })
+    }
+
     fn handle_describe(
         &self,
         request: Request<v1::DescribeRequest>,
     ) -> ResponseFuture<'_, v1::Description> {
         Box::pin(async move {
-            require_server(&request)?;
+            require_server(&self.agent, &request)?;
             // An index below the caller's copy halts replication, so it must never be stale.
             let state = current_state(&self.agent, &self.server, Consistency::Consistent).await?;
             if state.cluster.id.is_empty() {
@@ -94,7 +109,7 @@ impl Replication {
         request: Request<v1::FollowRequest>,
     ) -> ResponseFuture<'_, ResponseStream<v1::FollowResponse>> {
         Box::pin(async move {
-            let address = require_server(&request)?.address.ip();
+            let address = require_server(&self.agent, &request)?.address.ip();
             let request = request.into_inner();
             let token = secret_hash(&request.secret_hash)?;
             let state = current_state(&self.agent, &self.server, Consistency::Default).await?;
@@ -124,7 +139,7 @@ impl Replication {
         request: Request<v1::ResolveTokenRequest>,
     ) -> ResponseFuture<'_, v1::ResolveTokenResponse> {
         Box::pin(async move {
-            require_server(&request)?;
+            require_server(&self.agent, &request)?;
             let hash = secret_hash(&request.get_ref().secret_hash)?;
             let state = current_state(&self.agent, &self.server, Consistency::Default).await?;
             let token = acl::stored(&state, &hash);
@@ -140,7 +155,7 @@ impl Replication {
         request: Request<v1::EndpointsRequest>,
     ) -> ResponseFuture<'_, ResponseStream<v1::WatchResponse>> {
         Box::pin(async move {
-            require_server(&request)?;
+            require_server(&self.agent, &request)?;
             let v1::EndpointsRequest { service, trust_domain, .. } = request.into_inner();
             let (view, server) = (View::connect(&service.into()), self.server.clone());
             let subscriber = Subscriber::Datacenter { trust_domain };
@@ -166,14 +181,14 @@ impl replication_server::Replication for Replication {
         &'a self,
         request: Request<v1::FollowRequest>,
     ) -> ResponseFuture<'b, Self::FollowStream> {
-        self.handle_follow(request)
+        self.recheck_profile(peer(&request), self.handle_follow(request))
     }
 
     fn follow_acls<'a: 'b, 'b>(
         &'a self,
         request: Request<v1::FollowAclsRequest>,
     ) -> ResponseFuture<'b, Self::FollowAclsStream> {
-        self.handle_follow_acls(request)
+        self.recheck_profile(peer(&request), self.handle_follow_acls(request))
     }
 
     fn resolve_global_token<'a: 'b, 'b>(
@@ -201,7 +216,7 @@ impl replication_server::Replication for Replication {
         &'a self,
         request: Request<v1::HoldersRequest>,
     ) -> ResponseFuture<'b, Self::FollowHoldersStream> {
-        self.handle_follow_holders(request)
+        self.recheck_profile(peer(&request), self.handle_follow_holders(request))
     }
 
     fn share_holders<'a: 'b, 'b>(
@@ -215,15 +230,26 @@ impl replication_server::Replication for Replication {
         &'a self,
         request: Request<v1::EndpointsRequest>,
     ) -> ResponseFuture<'b, Self::WatchEndpointsStream> {
-        self.handle_watch_endpoints(request)
+        self.recheck_profile(peer(&request), self.handle_watch_endpoints(request))
     }
 }
 
-/// Checks that the caller is a server of any datacenter.
-fn require_server<T>(request: &Request<T>) -> Result<&Caller, Status> {
+fn peer<T>(request: &Request<T>) -> Result<SocketAddr, Status> {
+    Ok(Caller::of(request)?.address)
+}
+
+/// Avoids PERMISSION_DENIED, which a secondary reports as a problem of its replication token.
+fn check_profile(agent: &Agent, peer: SocketAddr) -> Result<(), Status> {
+    let state = agent.store.snapshot();
+    let refusal = federation::refusal(&agent.forwarder, &state.cluster.security, peer);
+    refusal.map_or(Ok(()), |it| Err(Status::failed_precondition(it.to_string())))
+}
+
+/// Checks that the caller is a server of any datacenter, and that the profile permits the exchange.
+fn require_server<'a, T>(agent: &Agent, request: &'a Request<T>) -> Result<&'a Caller, Status> {
     let caller = Caller::of(request)?;
     match caller.role {
-        Role::Open | Role::Server { .. } => Ok(caller),
+        Role::Open | Role::Server { .. } => check_profile(agent, caller.address).map(|()| caller),
         Role::Client | Role::Unauthenticated => {
             Err(Status::permission_denied("a server certificate is required"))
         }
@@ -302,3 +328,6 @@ impl EntryStream {
         Ok(message)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -98,6 +98,13 @@ fn server_rpc_warning(config: &RuntimeConfig) -> Option<SecurityWarning> {
                 .to_owned(),
             "set verify_outgoing in tls.internal_rpc, with ca_file (lictor tls creates one)",
         )
+    } else if config.server && !config.tls.verify_server_hostname {
+        (
+            "server names are not verified: a server of one datacenter can impersonate a server \
+             of another"
+                .to_owned(),
+            "set verify_server_hostname in tls.internal_rpc",
+        )
     } else {
         return None;
     };

@@ -191,6 +191,11 @@ impl Connections {
         self.tls.verifies_servers()
     }
 
+    /// See [`InternalRpc::missing_verification`].
+    pub fn missing_verification(&self) -> Option<&'static str> {
+        self.tls.missing_verification()
+    }
+
     /// Returns the connection to a server of `datacenter`, and opens it if necessary.
     pub async fn connect(
         &self,

@@ -6,6 +6,8 @@ use super::{objects::Condition, problem::Problem};
 
 pub(super) const ACCEPTED: &str = "Accepted";
 pub(super) const CONFLICTED: &str = "Conflicted";
+/// Warns about a valid CORS filter that allows credentials from every origin.
+pub(super) const INSECURE_CORS: &str = "lictor.dev/InsecureCORS";
 pub(super) const OVERLAPPING_TLS: &str = "OverlappingTLSConfig";
 pub(super) const PARTIALLY_INVALID: &str = "PartiallyInvalid";
 pub(super) const PROGRAMMED: &str = "Programmed";

@@ -72,6 +72,21 @@ impl Route {
         self.uid == other.uid && self.generation == other.generation
     }
 
+    /// The specification permits credentials with a wildcard origin, so this is only a warning.
+    pub(super) fn insecure_cors(&self) -> Option<Problem> {
+        self.rules.iter().enumerate().find_map(|(index, rule)| {
+            let cors = rule.template.as_ref()?.actions.0.cors.as_ref();
+            let origins = &cors.filter(|it| it.allow_credentials)?.allow_origins;
+            let origin = origins.iter().find(|it| matches_every_host(it))?;
+            let message = format!(
+                "Rule {}: cors.allowCredentials with the origin {origin:?} lets every website read \
+                 responses with your users' cookies: list the origins, or remove allowCredentials",
+                index + 1
+            );
+            Some(Problem::new("CredentialsFromAnyOrigin", message))
+        })
+    }
+
     pub(super) fn reference(&self) -> ObjectReference {
         ObjectReference {
             api_version: Some(self.api_version.clone()),
@@ -125,6 +140,10 @@ impl Route {
             status: status.unwrap_or_default(),
         }
     }
+}
+
+fn matches_every_host(origin: &str) -> bool {
+    origin == "*" || origin.ends_with("://*")
 }
 
 fn skip_optional_fields<M>(spec: &mut RouteSpec<M>) -> Option<Problem> {

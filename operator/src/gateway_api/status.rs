@@ -6,8 +6,8 @@ use k8s_openapi::jiff::Timestamp;
 
 use super::{
     conditions::{
-        ACCEPTED, CONFLICTED, OVERLAPPING_TLS, PARTIALLY_INVALID, PROGRAMMED, RESOLVED_REFS,
-        UNSUPPORTED_FIELD, WORKLOAD,
+        ACCEPTED, CONFLICTED, INSECURE_CORS, OVERLAPPING_TLS, PARTIALLY_INVALID, PROGRAMMED,
+        RESOLVED_REFS, UNSUPPORTED_FIELD, WORKLOAD,
     },
     objects::{
         Condition, Gateway, GatewayClass, GatewayClassStatus, GatewayStatus, ListenerStatus,
@@ -25,7 +25,8 @@ const MAX_PARENTS: usize = 32;
 const CLASS_TYPES: &[&str] = &[ACCEPTED];
 const GATEWAY_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, UNSUPPORTED_FIELD, WORKLOAD];
 const LISTENER_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS];
-const ROUTE_TYPES: &[&str] = &[ACCEPTED, RESOLVED_REFS, PARTIALLY_INVALID, UNSUPPORTED_FIELD];
+const ROUTE_TYPES: &[&str] =
+    &[ACCEPTED, RESOLVED_REFS, PARTIALLY_INVALID, UNSUPPORTED_FIELD, INSECURE_CORS];
 
 /// Returns the whole status to write, or `None` if the class already has it.
 pub fn class_status_update(

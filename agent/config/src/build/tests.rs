@@ -179,6 +179,7 @@ fn errors_name_the_key_and_value() {
         (r#"{"tls":{"defaults":{"tls_min_version":"SSLv3"}}}"#, "tls_min_version \"SSLv3\""),
         (r#"{"auto_encrypt":{"tls":true}}"#, "auto_encrypt.tls can only be used on a client"),
         (r#"{"auto_encrypt":{"allow_tls":true,"dns_san":["server.dc1.consul"]}}"#, "dns_san"),
+        (r#"{"auto_encrypt":{"dns_suffixes":["*.test"]}}"#, "is not a domain"),
         (r#"{"connect":{"ca_config":{"leaf_cert_ttl":"1s"}}}"#, "leaf_cert_ttl is 1s"),
         (r#"{"acl":{"default_policy":"deny"}}"#, "with default_intention_policy = \"deny\""),
         (r#"{"security":{"profile":"Strict"}}"#, "\"Strict\" is neither"),

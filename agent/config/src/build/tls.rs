@@ -114,6 +114,9 @@ pub(super) fn auto_encrypt(
     if allow_tls && !server {
         return conflict("auto_encrypt.allow_tls can only be used on a server");
     }
+    if !source.dns_suffixes.is_empty() && !server {
+        return conflict("auto_encrypt.dns_suffixes can only be used on a server");
+    }
     for name in &source.dns_san {
         if name.is_empty() || name.starts_with("server.") || name.contains('*') {
             return Err(ConfigError::invalid(
@@ -127,5 +130,19 @@ pub(super) fn auto_encrypt(
         .iter()
         .map(|text| addresses::parse_ip("auto_encrypt.ip_san", text))
         .collect::<Result<_, _>>()?;
-    Ok(AutoEncrypt { tls, allow_tls, dns_san: source.dns_san.clone(), ip_san })
+    let dns_suffixes =
+        source.dns_suffixes.iter().map(|it| dns_suffix(it)).collect::<Result<_, _>>()?;
+    Ok(AutoEncrypt { tls, allow_tls, dns_san: source.dns_san.clone(), dns_suffixes, ip_san })
+}
+
+fn dns_suffix(text: &str) -> Result<String, ConfigError> {
+    let domain = text.strip_suffix('.').unwrap_or(text);
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    if domain.split('.').all(|label| !label.is_empty() && label.bytes().all(is_legal)) {
+        return Ok(domain.to_ascii_lowercase());
+    }
+    Err(ConfigError::invalid(
+        "auto_encrypt.dns_suffixes",
+        format!("{text:?} is not a domain: use a name such as \"nodes.example.com\""),
+    ))
 }

@@ -211,6 +211,8 @@ pub struct AutoEncrypt {
     pub allow_tls: bool,
     /// Extra DNS names in the certificate. `key: auto_encrypt.dns_san`
     pub dns_san: Vec<String>,
+    /// Permitted domains of clients' DNS names, in lower case. `key: auto_encrypt.dns_suffixes`
+    pub dns_suffixes: Vec<String>,
     /// Extra addresses in the certificate. `key: auto_encrypt.ip_san`
     pub ip_san: Vec<IpAddr>,
 }

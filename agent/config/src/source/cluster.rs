@@ -152,6 +152,11 @@ section! {
             default: "none", bounds: "names without `*` that do not begin with `server.`",
             reload: Restart, example: r#"["agent.example"]"#
         },
+        /// Domains in which client agents may request DNS names under the strict profile.
+        dns_suffixes: Vec<String> {
+            default: "none", bounds: "servers only; DNS names without `*` or a leading dot",
+            reload: Restart, example: r#"["nodes.example"]"#
+        },
         /// Extra addresses in this agent's certificate.
         ip_san: Vec<String> {
             default: "none", bounds: "IP addresses", reload: Restart, example: r#"["192.0.2.6"]"#

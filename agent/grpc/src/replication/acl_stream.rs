@@ -37,7 +37,7 @@ impl Replication {
         request: Request<v1::FollowAclsRequest>,
     ) -> ResponseFuture<'_, ResponseStream<v1::FollowAclsResponse>> {
         Box::pin(async move {
-            let address = require_server(&request)?.address.ip();
+            let address = require_server(&self.agent, &request)?.address.ip();
             let request = request.into_inner();
             let state = current_state(&self.agent, &self.server, Consistency::Default).await?;
             let slot = self.streams.try_take_connection_slot(address);

@@ -30,7 +30,8 @@ impl Replication {
         request: Request<HoldersRequest>,
     ) -> ResponseFuture<'_, ResponseStream<HoldersResponse>> {
         Box::pin(async move {
-            let (caller, request) = (require_server(&request)?.clone(), request.into_inner());
+            let (caller, request) =
+                (require_server(&self.agent, &request)?.clone(), request.into_inner());
             self.authorize_exchange(&caller, &request).await?;
             let slot = self.streams.try_take_connection_slot(caller.address.ip());
             let holders = HolderStream {
@@ -54,7 +55,8 @@ impl Replication {
         request: Request<HoldersRequest>,
     ) -> ResponseFuture<'_, HoldersResponse> {
         Box::pin(async move {
-            self.authorize_exchange(require_server(&request)?, request.get_ref()).await?;
+            self.authorize_exchange(require_server(&self.agent, &request)?, request.get_ref())
+                .await?;
             let mut holders = decode(&request.get_ref().holders)?;
             revoke_late_reports(&self.server.store().snapshot(), &mut holders);
             let merged = self.server.merge_holders(holders).await;

@@ -24,7 +24,7 @@ impl Replication {
         request: Request<v1::RootsRequest>,
     ) -> ResponseFuture<'_, v1::RootsResponse> {
         Box::pin(async move {
-            let caller = require_server(&request)?.clone();
+            let caller = require_server(&self.agent, &request)?.clone();
             let v1::RootsRequest { secret_hash, datacenter, known_index, wait_ms, in_use, .. } =
                 request.into_inner();
             let authority = self.authorize_secondary(&caller, &datacenter, &secret_hash).await?;
@@ -53,7 +53,7 @@ impl Replication {
         request: Request<v1::IntermediateRequest>,
     ) -> ResponseFuture<'_, v1::IntermediateResponse> {
         Box::pin(async move {
-            let caller = require_server(&request)?.clone();
+            let caller = require_server(&self.agent, &request)?.clone();
             let v1::IntermediateRequest { secret_hash, datacenter, csr_pem, .. } =
                 request.into_inner();
             let authority = self.authorize_secondary(&caller, &datacenter, &secret_hash).await?;

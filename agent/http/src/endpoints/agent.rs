@@ -2,6 +2,7 @@
 //!
 //! Changes to local state are written to disk, so they run on the blocking pool.
 
+mod alias_tokens;
 pub(super) mod checks;
 mod diagnosis;
 mod health;

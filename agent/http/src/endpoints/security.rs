@@ -6,6 +6,7 @@ use lictor_api::{
     ServiceName,
     types::security::{ALL_PARAMETER, SecurityReport},
 };
+use lictor_cluster::federation;
 use lictor_core::acl::Access;
 use lictor_mesh::{inspection::Inspection, security::stored};
 use lictor_runtime::pool;
@@ -33,6 +34,8 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
         report.violations =
             cx.agent.violations.recent(cx.caller()?.may(&Access::Acl { write: false }));
     }
+    let unverified = federation::violation(&cx.agent.forwarder, &state.cluster.security);
+    report.violations.extend(unverified.filter(|it| lists_all || it.is_enforced));
     if !request.has(OWN_PARAMETER) {
         Box::pin(add_other_servers(&cx, request, &mut report)).await;
         pool::run(|| {

@@ -2,6 +2,8 @@
 //!
 //! INVARIANT: with ACLs enabled, write access to one service does not reveal the check output of
 //! other services. See `may_include_aliased_output`.
+//!
+//! COMPAT: as in Consul, an alias of another node needs read access, and a local alias needs none.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,22 +15,30 @@ use lictor_api::{
         health::{CheckStatus, HealthCheck},
     },
 };
-use lictor_cluster::{acl::Acl, views::Views};
-use lictor_core::state::{State, Topic, WatchSet, catalog::fold, view::View};
+use lictor_cluster::{
+    acl::{Acl, AclError},
+    views::Views,
+};
+use lictor_core::{
+    acl::{Access, Caller},
+    state::{State, Topic, WatchSet, catalog::fold, view::View},
+};
 use lictor_store::Store;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Outcome;
 use crate::{LocalCheck, LocalState, Source};
 
 /// Delay before a client agent requests the aliased node's catalog entries again after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval at which a check's token is resolved again, so that ACL changes take effect.
+const TOKEN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The source from which alias checks read the health checks of other nodes.
 #[derive(Clone)]
 pub enum Catalog {
     /// A server's own state.
-    Server(Arc<Store>),
+    Server(Arc<Store>, Arc<Acl>),
     /// A client agent's cached parts of the catalog, filtered by the node's ACL token.
     Client(Arc<Views>, Arc<Acl>),
 }
@@ -38,7 +48,7 @@ impl Catalog {
     /// because the agent's token may have changed and idle subscriptions are closed.
     async fn store_for_node(&self, node: &NodeName) -> Arc<Store> {
         let (views, acl) = match self {
-            Self::Server(store) => return store.clone(),
+            Self::Server(store, _) => return store.clone(),
             Self::Client(views, acl) => (views, acl),
         };
         loop {
@@ -61,7 +71,8 @@ pub(super) async fn run(local: &LocalState, catalog: &Catalog, check: &LocalChec
     if node.is_empty() || node.eq_ignore_ascii_case(&own.name) {
         mirror_local_checks(local, check).await;
     } else {
-        mirror_remote_checks(local, catalog, check).await;
+        // Boxed so that token resolution does not enlarge the tasks of other checks.
+        Box::pin(mirror_remote_checks(local, catalog, check)).await;
     }
 }
 
@@ -96,11 +107,15 @@ async fn mirror_local_checks(local: &LocalState, check: &LocalCheck) {
 
 async fn mirror_remote_checks(local: &LocalState, catalog: &Catalog, check: &LocalCheck) {
     let (node, alias) = (&check.definition.alias_node, &check.definition.alias_service);
-    let outcome = |state: &State| {
+    let outcome = |state: &State, caller: &Caller| {
+        if !caller.may(&Access::read_node(node)) {
+            return Outcome::critical(format!("The check's token lacks 'node:read' on {node}"));
+        }
         if state.catalog.node(node).is_none() {
             return Outcome::critical(format!("Node {node} could not be found"));
         }
         let aliased = state.catalog.service(node, alias).map(|aliased| &**aliased);
+        let aliased = aliased.filter(|it| caller.may(&Access::read_service(&it.service)));
         if !alias.is_empty() && aliased.is_none() {
             return missing_service_outcome(alias, node);
         }
@@ -108,11 +123,29 @@ async fn mirror_remote_checks(local: &LocalState, catalog: &Catalog, check: &Loc
             state.catalog.node_checks(node).map(|check| &**check).collect();
         worst_outcome(alias, &checks, may_include_aliased_output(local, check, aliased))
     };
+    let (Catalog::Server(_, acl) | Catalog::Client(_, acl)) = catalog;
+    // Configuration files are trusted. A check that an older version has saved has no token.
+    let token =
+        Some(&check.definition.token).filter(|it| check.source != Source::File && !it.is_empty());
     let topics = WatchSet::from(Topic::Node(fold(node)));
     let (mut store, mut index) = (catalog.store_for_node(node).await, 0);
     loop {
-        let state = store.changed_after(index, &topics).await;
-        report_outcome(local, check, &outcome(&state));
+        let (state, caller) = if let Some(token) = token {
+            drop(timeout(TOKEN_INTERVAL, store.changed_after(index, &topics)).await);
+            let caller = acl.caller(Some(token.expose())).await.map(|(_, caller)| caller);
+            (store.snapshot(), caller)
+        } else {
+            (store.changed_after(index, &topics).await, Ok(lictor_cluster::acl::local()))
+        };
+        match caller {
+            Ok(caller) => report_outcome(local, check, &outcome(&state, &caller)),
+            // An outage of the servers must not change the status.
+            Err(AclError::NoServers | AclError::NoPrimary { .. }) => {}
+            Err(error) => {
+                let output = format!("{error}: register the check again with a valid token");
+                report_outcome(local, check, &Outcome::critical(output));
+            }
+        }
         let next = catalog.store_for_node(node).await;
         index = if Arc::ptr_eq(&store, &next) { topics.index(&state) } else { 0 };
         store = next;

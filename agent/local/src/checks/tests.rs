@@ -9,6 +9,7 @@ use lictor_api::{
     types::catalog::{NodeService, RegisterRequest},
     wire,
 };
+use lictor_cluster::acl::{self, Acl};
 use lictor_config::{RuntimeConfig, files, runtime::CheckDialing};
 use lictor_core::{
     fsm::{self, Command},
@@ -40,6 +41,11 @@ fn config(document: &Value) -> RuntimeConfig {
     lictor_config::build(source, true, Vec::new()).unwrap()
 }
 
+fn server_catalog(document: &Value, store: Arc<Store>) -> alias::Catalog {
+    let acl = Acl::new(&config(document), acl::Source::State(store.clone()));
+    alias::Catalog::Server(store, Arc::new(acl))
+}
+
 impl RunnerFixture {
     fn start(services: &Value) -> Self {
         Self::start_with_config(&json!({ "services": services }), Own::default())
@@ -48,7 +54,7 @@ impl RunnerFixture {
     fn start_with_config(document: &Value, own: Own) -> Self {
         let local = Arc::new(LocalState::open(&config(document), "id").unwrap());
         let (store, tasks) = (Arc::new(Store::default()), Tasks::new());
-        let catalog = alias::Catalog::Server(store.clone());
+        let catalog = server_catalog(document, store.clone());
         tasks.spawn("checks", run(local.clone(), catalog, own, tasks.clone()));
         Self { local, store, tasks }
     }
@@ -141,7 +147,7 @@ async fn ttl_runner_future_is_small() {
     let services = json!({"services": [{"name": "web", "check": {"ttl": "10s"}}]});
     let local = Arc::new(LocalState::open(&config(&services), "id").unwrap());
     let check = local.snapshot().check("service:web").unwrap().clone();
-    let catalog = alias::Catalog::Server(Arc::default());
+    let catalog = server_catalog(&services, Arc::default());
     let context = RunnerContext { local, catalog, dialer: Arc::new(Dialer::new(Own::default())) };
     let bytes = size_of_val(&run_check_task(context, check));
     assert!(bytes <= 4096, "{bytes} bytes");

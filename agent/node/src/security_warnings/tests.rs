@@ -27,7 +27,7 @@ fn secure_config() -> Value {
     json!({
         "server": true,
         "default_intention_policy": "deny",
-        "tls": {"internal_rpc": {"verify_incoming": true, "verify_outgoing": true}},
+        "tls": {"internal_rpc": {"verify_incoming": true, "verify_server_hostname": true}},
     })
 }
 
@@ -157,11 +157,22 @@ fn no_warnings_when_secure_or_in_dev_mode() {
     (keys["acl"], keys["client_addr"]) = (acl, json!("0.0.0.0"));
     assert_eq!(warnings_for_mode(&keys, false, true), Vec::<String>::new());
     let certificates = json!({"https": {"verify_incoming": true},
-        "internal_rpc": {"verify_incoming": true, "verify_outgoing": true}});
+        "internal_rpc": {"verify_incoming": true, "verify_server_hostname": true}});
     let mut keys = secure_config();
     (keys["tls"], keys["ports"]) = (certificates, json!({"https": 8501}));
     keys["addresses"] = json!({"https": "0.0.0.0"});
     assert_eq!(warnings_for_mode(&keys, false, true), Vec::<String>::new());
     let open = json!({"client_addr": "0.0.0.0", "enable_script_checks": true});
     assert_eq!(warnings_for_mode(&open, true, false), Vec::<String>::new());
+}
+
+#[test]
+fn warns_when_server_names_are_not_verified() {
+    let tls = json!({"internal_rpc": {"verify_incoming": true, "verify_outgoing": true}});
+    assert_eq!(
+        warnings_with_override("tls", tls),
+        [
+            "server names are not verified: a server of one datacenter can impersonate a server of another; to fix this, set verify_server_hostname in tls.internal_rpc"
+        ]
+    );
 }

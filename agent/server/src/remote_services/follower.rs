@@ -17,6 +17,7 @@ use lictor_api::server::{
     v1::{self, replication_client::ReplicationClient},
 };
 use lictor_cluster::{
+    federation,
     forward::{ForwardError, Forwarder},
     views::apply_message,
 };
@@ -178,6 +179,9 @@ impl Follower {
                 self.publish(|_| Some(RemoteService::Current(view.catalog.mesh(None))));
             }
             let Ok(Some(message)) = messages.message().await else { break };
+            if self.check_profile(server).is_err() {
+                break;
+            }
             let Ok(next) = apply_message(&view, message) else { break };
             view = next;
         }
@@ -255,8 +259,15 @@ impl Follower {
         }
     }
 
+    fn check_profile(&self, server: SocketAddr) -> Result<(), Failure> {
+        let state = self.shared.store.snapshot();
+        let refusal = federation::refusal(&self.shared.forwarder, &state.cluster.security, server);
+        refusal.map_or(Ok(()), |it| Err((RemoteProblem::Unreachable, it.to_string())))
+    }
+
     async fn open(&self, trust_domain: &str) -> Result<OpenStream, Failure> {
         let (server, connection) = self.connect().await?;
+        self.check_profile(server)?;
         let request = v1::EndpointsRequest {
             protocol_version: PROTOCOL_VERSION,
             service: self.key.service.as_str().to_owned(),

@@ -66,12 +66,15 @@ impl Secondary {
     }
 
     /// Returns a future that completes when an attempt must start again: after a change to the
-    /// replication token, the mode, the feature level or the primary, or after a restore.
+    /// replication token, the mode, the feature level or the primary, after a restore, or when the
+    /// security profile forbids the connection.
     pub(super) fn interruption(&self) -> impl Future<Output = ()> + Send + '_ {
-        let relation = |state: &State| {
+        let relation = move |state: &State| {
             let replication = &state.replication;
             let (role, level) = (state.datacenter_role(true), state.cluster.feature_level);
-            (role, level, replication.primary.clone(), replication.is_halted, state.restored_at())
+            let is_refused = self.primary.is_refused(&state.cluster.security);
+            let primary = replication.primary.clone();
+            (role, level, primary, replication.is_halted, state.restored_at(), is_refused)
         };
         let mut tokens = self.acl.tokens().changes();
         let before = relation(&self.server.store().snapshot());

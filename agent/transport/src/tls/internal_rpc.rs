@@ -177,6 +177,17 @@ impl InternalRpc {
         current.connector.is_some() && (current.verify_incoming || current.verify_server_hostname)
     }
 
+    /// Returns the disabled settings that are needed to authenticate other datacenters.
+    pub fn missing_verification(&self) -> Option<&'static str> {
+        let current = self.current.load();
+        match (current.verify_incoming, current.verify_server_hostname) {
+            (true, true) => None,
+            (true, false) => Some("verify_server_hostname"),
+            (false, true) => Some("verify_incoming"),
+            (false, false) => Some("verify_incoming and verify_server_hostname"),
+        }
+    }
+
     /// Returns whether the peer of an outgoing connection is acceptable as a server of
     /// `datacenter`.
     ///

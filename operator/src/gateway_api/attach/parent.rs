@@ -7,7 +7,10 @@ use lictor_validation::quote;
 use crate::{
     contract::GATEWAY_CONTROLLER,
     gateway_api::{
-        conditions::{ACCEPTED, Conditions, PARTIALLY_INVALID, RESOLVED_REFS, UNSUPPORTED_FIELD},
+        conditions::{
+            ACCEPTED, Conditions, INSECURE_CORS, PARTIALLY_INVALID, RESOLVED_REFS,
+            UNSUPPORTED_FIELD,
+        },
         gateway::ManagedGateway,
         hostnames::intersect,
         listener::Listener,
@@ -110,6 +113,7 @@ impl Parent<'_> {
         conditions.report(RESOLVED_REFS, unresolved, "all backends are resolved");
         if rejection.is_none() {
             conditions.warn(PARTIALLY_INVALID, route.dropped_rules.as_ref());
+            conditions.warn(INSECURE_CORS, route.insecure_cors().as_ref());
         }
         conditions.warn(UNSUPPORTED_FIELD, route.skipped.as_ref());
         RouteParentStatus {

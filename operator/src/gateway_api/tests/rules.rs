@@ -92,6 +92,26 @@ fn redirects_and_cors_need_no_backend() {
 }
 
 #[test]
+fn cors_with_credentials_from_any_origin_is_accepted_with_a_warning() {
+    let warning = "True CredentialsFromAnyOrigin: Rule 1";
+    for (origin, credentials, expected) in [
+        ("*", true, warning),
+        ("https://*", true, warning),
+        ("https://*.a.test", true, "absent"),
+        ("*", false, "absent"),
+    ] {
+        let mut cluster = Cluster::with_listeners(HTTP);
+        let cors = format!("{{allowOrigins: ['{origin}'], allowCredentials: {credentials}}}");
+        let spec = format!("rules: [{{{TO_WEB}, filters: [{{type: CORS, cors: {cors}}}]}}]");
+        cluster.add_route(HttpRoute, "pay", &spec);
+        let outputs = cluster.translate();
+        let conditions = route_conditions(&outputs, "pay");
+        assert_condition(conditions, "Accepted", "True Accepted");
+        assert_condition(conditions, "lictor.dev/InsecureCORS", expected);
+    }
+}
+
+#[test]
 fn the_shortest_timeout_applies_and_zero_disables() {
     for (timeouts, expected) in [
         ("", 0),

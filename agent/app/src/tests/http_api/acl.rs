@@ -656,3 +656,37 @@ async fn reusing_check_id_requires_write_access_to_its_current_owner() {
     }
     agent.stop().await;
 }
+
+#[tokio::test]
+async fn alias_of_another_node_uses_the_registering_token() {
+    let agent = start_acl_agent(false).await;
+    let db = json!({"Node": "n2", "Address": "127.0.0.1", "Service": {"Service": "db"}});
+    assert_eq!(agent.send_as_root("PUT /v1/catalog/register", db).await.status, 200);
+    let mut rules = String::new();
+    for (name, rule, output) in [
+        ("a", r#"service "web" { policy = "write" } "#, "lacks 'node:read' on n2"),
+        ("b", r#"node "n2" { policy = "read" } "#, "Service db could not be found"),
+        ("c", r#"service "db" { policy = "read" } "#, "No checks found."),
+    ] {
+        rules.extend([rule, "\n"]);
+        let token = agent.create_token_with_rules(name, &rules).await;
+        let mut check = json!({"Name": name, "AliasNode": "n2", "AliasService": "db"});
+        let service = json!({"Name": "web", "ID": name, "Check": check});
+        check["ServiceID"] = json!(name);
+        for (kind, body) in [("service", service), ("check", check)] {
+            let request = format!("PUT /v1/agent/{kind}/register");
+            assert_eq!(agent.as_bearer(&token, &request, body.to_string()).await.status, 200);
+        }
+        let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
+        loop {
+            let checks = agent.as_bearer(ROOT_TOKEN, "GET /v1/agent/checks", "").await;
+            let text = String::from_utf8_lossy(&checks.body);
+            assert!(!text.contains(&token) && tokio::time::Instant::now() < deadline, "{text}");
+            if text.matches(output).count() == 2 {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+    agent.stop().await;
+}

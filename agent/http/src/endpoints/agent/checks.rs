@@ -13,7 +13,7 @@ use lictor_core::acl::Access;
 use lictor_local::{RegistrationError, Source};
 use serde::Deserialize;
 
-use super::{authorize_node, change, services::access};
+use super::{alias_tokens, authorize_node, change, services::access};
 use crate::{
     RequestExt, ResponseExt,
     endpoints::{Context, HttpError, Request, Response},
@@ -37,8 +37,11 @@ pub(crate) async fn list(cx: Context, request: Request) -> Result<Response, Http
 
 /// `PUT /v1/agent/check/register`: registers a node check or a service check.
 pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, HttpError> {
-    let definition: CheckDefinition = request.decode()?;
+    let mut definition: CheckDefinition = request.decode()?;
     authorize_owner(&cx, &definition.service_id)?;
+    let presented = request.token().unwrap_or_default().into();
+    let token = alias_tokens::effective(&cx, &cx.caller()?, &presented);
+    alias_tokens::set_in_check(&mut definition, &token);
     // Replacing a check also requires write access to its current service or node.
     let id = if definition.id.is_empty() {
         definition.name.as_str().into()

@@ -16,7 +16,7 @@ use lictor_local::{LocalState, RegistrationError, Source};
 use lictor_mesh::security::check_instance;
 use tokio::time::{Instant, timeout_at};
 
-use super::{change, maintenance_reason};
+use super::{alias_tokens, change, maintenance_reason};
 use crate::{
     RequestExt, ResponseExt,
     endpoints::{Context, HttpError, Request, Response, catalog::destination},
@@ -70,6 +70,8 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
         definition.token = token.into();
     }
     let caller = cx.caller()?;
+    let token = alias_tokens::effective(&cx, &caller, &definition.token);
+    alias_tokens::set_in_service(&mut definition, &token);
     // Check write access to the service name early. The `admit` closure later authorizes the checks
     // and the sidecar that the definition expands to.
     if !definition.name.is_empty() {
