@@ -252,6 +252,14 @@ impl Acl {
         self.global_tokens.as_ref()?.cached_encoding(hash)
     }
 
+    /// Returns the permissions of a global token in another datacenter. `state` must hold the token.
+    pub fn caller_in(&self, datacenter: &str, state: &State, hash: &SecretHash) -> Option<Caller> {
+        if stored(state, hash)?.token.local {
+            return None;
+        }
+        self.compiler.as_ref()?.compile_in(datacenter, state, hash).ok()?.caller().ok()
+    }
+
     /// Applies the tokens of a reloaded configuration.
     pub fn reload(&self, config: &RuntimeConfig) {
         self.tokens.reload(&config.acl.tokens);
@@ -497,6 +505,15 @@ impl PermissionCompiler {
 
     /// Compiles a token's permissions from `state`.
     fn compile(&self, state: &State, hash: &SecretHash) -> Result<ResolvedToken, AclError> {
+        self.compile_in(&self.datacenter, state, hash)
+    }
+
+    fn compile_in(
+        &self,
+        datacenter: &str,
+        state: &State,
+        hash: &SecretHash,
+    ) -> Result<ResolvedToken, AclError> {
         let stored = stored(state, hash).ok_or_else(|| {
             // The anonymous token always exists, so the token count is 1 if no token has been
             // created yet.
@@ -507,7 +524,7 @@ impl PermissionCompiler {
         let built_in = (*hash == ANONYMOUS && self.is_kubernetes).then_some(&*POD_RULES);
         let compile = |text: &str| self.policies.compile(text);
         let permissions =
-            resolve::permissions(acl, token, &self.datacenter, self.fallback, built_in, &compile)?;
+            resolve::permissions(acl, token, datacenter, self.fallback, built_in, &compile)?;
         let permissions = permissions.with_key_list_policy(self.lists_keys);
         let who = match *hash {
             ANONYMOUS => Principal::Anonymous,

@@ -10,5 +10,5 @@ pub mod request;
 pub mod response;
 
 pub use parts::Parts;
-pub use request::{MalformedRequest, Origin, Peer, Request, TO_LEADER};
+pub use request::{MalformedRequest, Origin, PLAINTEXT_HEADER, Peer, Request, TO_LEADER};
 pub use response::{Live, Response, Shared};

@@ -282,6 +282,9 @@ fn to_request(
     let peer = lictor_http::Peer::Forwarded { address: caller.address, is_authorized };
     let request = lictor_http::Request::new(head, message.body, peer);
     let mut request = request.map_err(|_| invalid("encoding"))?;
+    if caller.is_plaintext {
+        request.mark_plaintext();
+    }
     // Record the originating node and client address only if the request comes from this
     // datacenter. Both are looked up in the local catalog, which does not contain the nodes of
     // other datacenters.

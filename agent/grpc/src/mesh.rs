@@ -129,6 +129,7 @@ impl Mesh {
     ) -> Result<Response<ResponseStream<EncodedWatchResponse>>, Status> {
         let slot = self.admission.admit_stream(&request)?;
         let requester = self.admission.identify(&request).await?;
+        let is_plaintext = crate::watch::is_plaintext(&request);
         let policy = crate::relay::client_policy(request.metadata());
         let mut request = request.into_inner();
         check_upstreams(&request.upstreams)?;
@@ -148,7 +149,8 @@ impl Mesh {
             (Err(status), _) => return Err(status),
         };
         gateway::check_support(&self.agent.store.snapshot(), &target, &request)?;
-        let watch = Watch::new(&self.agent, requester, target, request, policy, slot)?;
+        let mut watch = Watch::new(&self.agent, requester, target, request, policy, slot)?;
+        watch.is_plaintext = is_plaintext;
         Ok(Response::new(watch.into_stream(self.shutdown.clone())))
     }
 

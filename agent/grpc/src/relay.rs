@@ -14,6 +14,7 @@ use lictor_api::{
     default_policy::{DEFAULT_POLICY_KEY, DefaultPolicy},
     mesh::{
         ACL_TOKEN, AUTHORIZATION,
+        saved::SAVED_STATE_KEY,
         v1::{
             ReportRequest, ReportResponse, SignRequest, SignResponse, WatchRequest, WatchResponse,
             mesh_client::MeshClient, mesh_server, watch_request::Subject,
@@ -24,6 +25,7 @@ use lictor_api::{
     },
     types::acl::ANONYMOUS_SECRET,
 };
+use lictor_cluster::message::PLAINTEXT_HEADER;
 use lictor_node::Agent;
 use lictor_transport::{MAX_REQUEST_BYTES, connections::Connection};
 use tokio_util::sync::CancellationToken;
@@ -61,7 +63,7 @@ impl Relay {
         Ok(MeshClient::new(self.connect().await?).max_decoding_message_size(MAX_REQUEST_BYTES))
     }
 
-    /// Builds the request to forward, with the caller's credentials and no other metadata.
+    /// Builds the request to forward, with only the caller's credentials and [`PLAINTEXT_HEADER`].
     ///
     /// Without credentials, this agent's default token is added. The server's default token applies
     /// only to the server's local clients.
@@ -79,6 +81,9 @@ impl Relay {
             if let Ok(token) = token.parse() {
                 credentials.insert(ACL_TOKEN, token);
             }
+        }
+        if metadata.contains_key(PLAINTEXT_HEADER) {
+            credentials.insert(PLAINTEXT_HEADER, MetadataValue::from_static("1"));
         }
         let mut request = Request::new(message);
         *request.metadata_mut() = credentials;
@@ -123,6 +128,7 @@ impl Relay {
                     return Err(self.prefer_token_error(request.metadata(), status).await);
                 }
             };
+            let may_save = self.may_save(request.metadata());
             let (is_recorded, message) = (self.may_record(request.metadata()), request.get_mut());
             if let Some(id) = &owner.proxy.id {
                 message.subject = Some(Subject::ProxyId(id.clone()));
@@ -133,7 +139,12 @@ impl Relay {
             let response =
                 response.inspect_err(|status| self.forget_if_rejected(&owner, status))?;
             self.accept_stream(&owner).await;
-            Ok(self.record(is_recorded.then_some(owner), response, end))
+            let mut response = self.record(is_recorded.then_some(owner), response, end);
+            // The proxy may still save its state on its own disk.
+            if may_save && !is_recorded {
+                response.metadata_mut().remove(SAVED_STATE_KEY);
+            }
+            Ok(response)
         })
     }
 

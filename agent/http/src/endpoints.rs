@@ -26,6 +26,7 @@ mod prepared_query;
 pub(crate) mod rebuild;
 mod remote_mesh;
 mod routes;
+mod secrets;
 mod security;
 mod service_route;
 mod session;

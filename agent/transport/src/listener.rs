@@ -63,9 +63,15 @@ pub struct Caller {
     pub address: SocketAddr,
     /// The role from the agent's certificate. Without TLS, any agent may act as a server.
     pub role: Role,
+    /// Whether the connection lacks TLS and does not come from a loopback address.
+    pub is_plaintext: bool,
 }
 
 impl Caller {
+    fn without_tls(address: SocketAddr) -> Self {
+        Self { address, role: Role::Open, is_plaintext: !address.ip().to_canonical().is_loopback() }
+    }
+
     /// Returns the caller of `request`.
     ///
     /// # Errors
@@ -199,7 +205,7 @@ impl Server {
         };
         match stream {
             Stream::Tcp(stream) => self.serve_tcp(stream, address, slot).await,
-            Stream::Other(stream) => self.spawn(stream, Caller { address, role: Role::Open }, slot),
+            Stream::Other(stream) => self.spawn(stream, Caller::without_tls(address), slot),
         }
     }
 
@@ -226,7 +232,7 @@ impl Server {
         }
         match self.acceptor(&stream).await {
             Err(error) => tracing::debug!(%address, %error, "connection ended early"),
-            Ok(None) => self.spawn(stream, Caller { address, role: Role::Open }, slot),
+            Ok(None) => self.spawn(stream, Caller::without_tls(address), slot),
             Ok(Some(config)) => {
                 let accepted = tokio_rustls::TlsAcceptor::from(config).accept(stream);
                 match timeout(self.bounds.handshake, accepted).await {
@@ -234,7 +240,7 @@ impl Server {
                         let certificates = stream.get_ref().1.peer_certificates();
                         let role = self.tls.role(certificates.unwrap_or_default());
                         if role.is_agent() || self.tls.issues_certificates() {
-                            self.spawn(stream, Caller { address, role }, slot);
+                            self.spawn(stream, Caller { address, role, is_plaintext: false }, slot);
                         } else if let Some(connections) =
                             self.rejections.add("no agent", Instant::now())
                         {

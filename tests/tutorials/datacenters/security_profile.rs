@@ -110,3 +110,29 @@ fn bypass_of_a_jwt_appears_in_the_warning_the_status_and_the_diagnoses() {
         server.must_run("intention create -replace blog orders");
     }
 }
+
+#[test]
+fn global_secrets_need_write_access_in_the_primary() {
+    let primary = primary_with_acls();
+    let secondary = primary.secondary("dc2", &replicating_with(MANAGEMENT));
+    let policy = json!({"Name": "dc2", "Rules": r#"acl = "write""#, "Datacenters": ["dc2"]});
+    secondary.must("PUT /v1/acl/policy", &policy);
+    let secrets = [(true, "global-management"), (false, "dc2")].map(|(local, policy)| {
+        let token = json!({"Local": local, "Policies": [{"Name": policy}]});
+        secondary.must("PUT /v1/acl/token", &token)["SecretID"].as_str().unwrap().to_owned()
+    });
+    let [local, global] = secrets.each_ref().map(String::as_str);
+    let list = |token: &str| secondary.send_as(token, "GET /v1/acl/tokens", &Value::Null);
+    assert_response(&list(local), 200, &[global]);
+    reload_with(&primary, &json!({"security": {"profile": "strict"}}));
+    within(LIMIT, "the strict profile", || {
+        (secondary.get("/v1/internal/security")["Settings"]["Profile"] == "strict").then_some(())
+    });
+    for token in [local, global] {
+        assert_response(&list(token), 200, &[local, "hidden"]);
+        let snapshot = secondary.send_as(token, "GET /v1/snapshot", &Value::Null);
+        assert_response(&snapshot, 403, &["global-secrets"]);
+    }
+    assert_response(&list(MANAGEMENT), 200, &[local, global]);
+    secondary.must_run("snapshot save secondary.snap");
+}

@@ -35,6 +35,11 @@ pub const TO_LEADER: HeaderName = HeaderName::from_static("x-lictor-to-leader");
 /// another agent sent it.
 const HOPS_HEADER: HeaderName = HeaderName::from_static("x-lictor-hops");
 
+/// Header that marks an HTTP request or a gRPC call that has crossed a plaintext connection beyond
+/// loopback. It can only restrict, so it is accepted from any sender.
+pub const PLAINTEXT_HEADER: &str = "x-lictor-plaintext";
+const PLAINTEXT_NAME: HeaderName = HeaderName::from_static(PLAINTEXT_HEADER);
+
 const TOKEN_HEADER: HeaderName = HeaderName::from_static("x-consul-token");
 
 /// Consul Enterprise headers, with Consul's capitalization.
@@ -69,6 +74,13 @@ impl Peer {
         match self {
             Self::Tcp(address) | Self::Forwarded { address, .. } => Some(address.ip()),
             Self::Unix => None,
+        }
+    }
+
+    /// Adds [`PLAINTEXT_HEADER`] to a request from this peer, unless the connection is local or has TLS.
+    pub fn mark_if_plaintext(self, is_tls: bool, headers: &mut HeaderMap) {
+        if !is_tls && self.ip().is_some_and(|ip| !ip.to_canonical().is_loopback()) {
+            headers.insert(PLAINTEXT_NAME, HeaderValue::from_static("1"));
         }
     }
 
@@ -123,6 +135,7 @@ struct Headers {
     accepts_gzip: bool,
     enterprise: Option<&'static str>,
     is_to_leader: bool,
+    is_plaintext: bool,
     hops: u8,
 }
 
@@ -149,6 +162,7 @@ impl Headers {
                 text(name).filter(|value| !value.is_empty()).map(|_| written)
             }),
             is_to_leader: from_agent(TO_LEADER).is_some(),
+            is_plaintext: headers::get(headers, &PLAINTEXT_NAME).is_some(),
             hops: from_agent(HOPS_HEADER).and_then(|hops| hops.parse().ok()).unwrap_or(0),
         }
     }
@@ -218,6 +232,15 @@ impl Request {
     /// Increments the count of how many times the request has been forwarded.
     pub fn add_hop(&mut self) {
         self.0.headers.hops = self.hops().saturating_add(1);
+    }
+
+    /// Returns whether any hop was a plaintext connection beyond loopback.
+    pub fn is_plaintext(&self) -> bool {
+        self.0.headers.is_plaintext
+    }
+
+    pub fn mark_plaintext(&mut self) {
+        self.0.headers.is_plaintext = true;
     }
 
     pub fn set_origin(&mut self, origin: Origin) {
@@ -358,7 +381,8 @@ impl Request {
         let token = token.as_ref().map(|token| (TOKEN_HEADER, token.expose().to_owned()));
         let to_leader = is_to_leader.then(|| (TO_LEADER, "1".to_owned()));
         let hops = (*hops > 0).then(|| (HOPS_HEADER, hops.to_string()));
-        [token, to_leader, hops].into_iter().flatten()
+        let plaintext = self.is_plaintext().then(|| (PLAINTEXT_NAME, "1".to_owned()));
+        [plaintext, token, to_leader, hops].into_iter().flatten()
     }
 
     /// Replaces the request's token header. Does nothing if `token` is not a valid HTTP header

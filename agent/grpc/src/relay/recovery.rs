@@ -4,14 +4,17 @@ use std::time::Instant;
 
 use futures_util::StreamExt as _;
 use lictor_api::mesh::{
-    ACL_TOKEN, CLUSTER_ID,
+    ACL_TOKEN, AUTHORIZATION, CLUSTER_ID,
     saved::{FORBIDDEN, IDENTITY_SLOT, KEPT, SAVED_STATE_KEY, SERVER_WAIT},
     v1::{
         KeepRequest, KeepResponse, SavedState, WatchRequest, WatchResponse, recovery_server,
         watch_request::Subject,
     },
 };
-use lictor_cluster::acl::{AclError, Credential};
+use lictor_cluster::{
+    acl::{AclError, Credential},
+    message::PLAINTEXT_HEADER,
+};
 use lictor_config::runtime::DownPolicy;
 use lictor_core::acl::Access;
 use tonic::{
@@ -52,8 +55,16 @@ impl Relay {
     }
 
     /// A pod's bearer token is no proof that this agent could check later.
+    pub(super) fn may_save(&self, credentials: &MetadataMap) -> bool {
+        !self.denies_without_servers()
+            && !credentials.contains_key(AUTHORIZATION)
+            && secret(credentials).is_some()
+    }
+
+    /// A recording holds private keys. A client agent does not know the security profile, so it
+    /// never exchanges them over a plaintext connection.
     pub(crate) fn may_record(&self, credentials: &MetadataMap) -> bool {
-        !self.denies_without_servers() && credentials.len() == 1 && secret(credentials).is_some()
+        self.may_save(credentials) && !credentials.contains_key(PLAINTEXT_HEADER)
     }
 
     fn denies_without_servers(&self) -> bool {
@@ -161,8 +172,11 @@ impl Relay {
         credentials: &MetadataMap,
         request: &WatchRequest,
     ) -> Result<Owner, Status> {
-        if !self.may_record(credentials) {
+        if !self.may_save(credentials) {
             return Err(Status::permission_denied("the agent's acl.down_policy forbids it"));
+        }
+        if !self.may_record(credentials) {
+            return Err(Status::not_found("this agent keeps state only over TLS or loopback"));
         }
         self.owner(credentials, request)
     }

@@ -288,3 +288,31 @@ async fn client_agent_relays_the_streams_and_reports_of_a_gateway() {
     client.stop().await;
     remote.stop().await;
 }
+
+#[tokio::test]
+async fn strict_profile_sends_no_inline_key_over_plaintext() {
+    let agent = super::rights::start_strict_agent().await;
+    agent.store_service_token("edge", "edge", false).await;
+    register_on_node(agent.raft_server(), "other", "api-gateway", "edge").await;
+    let mut request = watch_request("other", "edge");
+    request.metadata_mut().insert(lictor_cluster::message::PLAINTEXT_HEADER, 1_u32.into());
+    let relay = crate::relay::Relay::new(agent.running.agent().clone(), CancellationToken::new());
+    let request = relay.prepare_forwarded_request(request);
+    assert!(!relay.may_record(request.metadata()));
+    let mut stream = agent.client.clone().watch(request).await.unwrap().into_inner();
+    assert!(next_message(&mut stream).await.snapshot);
+
+    let key = KeyPair::generate().unwrap();
+    let params = CertificateParams::new(["shop.test".to_owned()]).unwrap();
+    let certificate = json!({"Kind": "inline-certificate", "Name": "shop",
+        "Certificate": params.self_signed(&key).unwrap().pem(), "PrivateKey": key.serialize_pem()});
+    agent.store_entry(certificate).await;
+    let tls = json!({"Certificates": [{"Kind": "inline-certificate", "Name": "shop"}]});
+    let listeners = json!([{"Name": "https", "Port": 8443, "Protocol": "http", "TLS": tls}]);
+    agent.store_entry(json!({"Kind": "api-gateway", "Name": "edge", "Listeners": listeners})).await;
+    assert!(final_status(&mut stream).await.message().contains("plaintext-keys"));
+    let mut local = agent.watch_new("api-gateway", "edge", "edge").await.unwrap();
+    assert_eq!(next_message(&mut local).await.gateway.unwrap().certificates.len(), 1);
+    drop((stream, local, relay));
+    agent.stop().await;
+}

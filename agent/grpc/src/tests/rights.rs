@@ -6,6 +6,7 @@ use lictor_api::{
     types::{
         acl::{Link, Policy, ServiceIdentity, Token},
         prepared_query::{PreparedQuery, ServiceQuery},
+        security::{Profile, SecuritySettings},
     },
     upstream::PREPARED_QUERY,
 };
@@ -25,6 +26,20 @@ pub(super) async fn start_agent_with_acls() -> TestAgent {
         config.acl.default_allow = false;
     })
     .await
+}
+
+pub(super) async fn start_strict_agent() -> TestAgent {
+    let agent = TestAgent::start_with(|config| {
+        (config.acl.enabled, config.acl.default_allow) = (true, false);
+        config.security = Some(SecuritySettings { profile: Profile::Strict, ..<_>::default() });
+    })
+    .await;
+    let is_strict = agent.running.agent().store.wait_for(|state, topics| {
+        topics.add(lictor_core::state::Topic::Roots);
+        state.cluster.security.is_strict().then_some(())
+    });
+    timeout(Duration::from_secs(20), is_strict).await.unwrap();
+    agent
 }
 
 impl TestAgent {

@@ -7,7 +7,7 @@ use lictor_core::acl::Access;
 use lictor_membership::{Key, KeyOperation, KeyReport, Pool, Profile};
 use serde::{Deserialize, Serialize};
 
-use super::{Context, HttpError, Request, Response};
+use super::{Context, HttpError, Request, Response, secrets};
 use crate::{RequestExt, ResponseExt};
 
 /// Maximum `?relay-factor`, the number of other members that relay each response.
@@ -36,6 +36,7 @@ struct KeyringResponse {
 /// `GET /v1/operator/keyring`. `?local-only` lists only this agent's keys.
 pub(super) async fn list(cx: Context, request: Request) -> Result<Response, HttpError> {
     let relays = authorize_and_parse_relay_factor(&cx, &request, false)?;
+    secrets::check_gossip_keys(&cx)?;
     let local = request.param("local-only").is_some_and(|only| matches!(only, "" | "true" | "1"));
     let datacenter = cx.agent.config.load().datacenter.clone();
     let mut rows = Vec::new();

@@ -26,7 +26,7 @@ use lictor_runtime::pool;
 use lictor_server::ServerError;
 use serde_json::json;
 
-use super::{Context, HttpError, Request, Response};
+use super::{Context, HttpError, Request, Response, secrets};
 use crate::{RequestExt, ResponseExt, translate};
 
 /// Path suffix that executes a query.
@@ -208,9 +208,12 @@ fn read_access(query: &PreparedQuery) -> Access<'_> {
     }
 }
 
-/// Hides the query's token unless the caller has `acl:write`.
+/// Hides the query's token unless the caller could replace that token.
 fn redact_query_token(cx: &Context, mut query: Arc<PreparedQuery>) -> Arc<PreparedQuery> {
-    if !query.token.is_empty() && cx.authorize(&Access::Acl { write: true }).is_err() {
+    if !query.token.is_empty()
+        && (cx.authorize(&Access::Acl { write: true }).is_err()
+            || secrets::check_query_token(cx, query.token.expose()).is_err())
+    {
         Arc::make_mut(&mut query).token = HIDDEN_SECRET.into();
     }
     query

@@ -21,7 +21,7 @@ use lictor_server::{
     snapshots::WeakerSecurity,
 };
 
-use super::{Context, HttpError, Request, Response};
+use super::{Context, HttpError, Request, Response, secrets};
 use crate::{RequestExt, ResponseExt};
 
 /// Chunk size for streaming an archive.
@@ -34,6 +34,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// the leader.
 pub(super) async fn save(cx: Context, request: Request) -> Result<Response, HttpError> {
     cx.authorize(&Access::Snapshot)?;
+    secrets::check_global_secrets(&cx, "the snapshot")?;
     let reader = cx.server()?.reserve_snapshot_download()?;
     let (meta, capture) = cx.server()?.capture_snapshot(request.options()?.consistency).await?;
     let parts = Parts::written_by(DOWNLOAD_CHUNK_BYTES, SEND_TIMEOUT, |to| {

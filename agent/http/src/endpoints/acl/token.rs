@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     RequestExt, ResponseExt,
-    endpoints::{Context, HttpError, Request, Response},
+    endpoints::{Context, HttpError, Request, Response, secrets},
 };
 
 /// The term for this kind of ACL object in error messages.
@@ -45,14 +45,14 @@ pub(crate) async fn list(cx: Context, request: Request) -> Result<Response, Http
                 token.service_identities.iter().any(|identity| identity.service_name == name)
             })
     };
-    let (meta, tokens) = read(&cx, &request, |state| -> Vec<Token> {
+    let (meta, mut tokens) = read(&cx, &request, |state| -> Vec<Token> {
         let tokens = state.acl.tokens();
         let chosen = tokens.iter().filter(|stored| matches(&stored.token));
         chosen.map(|stored| with_link_names(state, &stored.token)).collect()
     })
     .await?;
     authorize(&cx, false)?;
-    let tokens: Vec<_> = tokens.into_iter().map(|token| redact_secret(&cx, token)).collect();
+    redact_secrets(&cx, &mut tokens);
     Ok(Response::json(&tokens)?.with_meta(&meta))
 }
 
@@ -69,9 +69,9 @@ pub(crate) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
     };
     let (meta, found) = read(&cx, &request, find).await?;
     authorize(&cx, false)?;
-    let (token, (expanded_policies, expanded_roles)) =
+    let (mut token, (expanded_policies, expanded_roles)) =
         found.ok_or(HttpError::AclNotFound(ACL_OBJECT_KIND))?;
-    let token = redact_secret(&cx, token);
+    redact_secrets(&cx, std::slice::from_mut(&mut token));
     if !request.has("expanded") {
         return Ok(Response::json(&token)?.with_meta(&meta));
     }
@@ -202,6 +202,10 @@ async fn clone_token(
 }
 
 async fn write_token(cx: &Context, wanted: Token, replaces: bool) -> Result<Response, HttpError> {
+    // A secondary forwards these writes, unless it is independent and has no replication token.
+    if !wanted.local {
+        secrets::check_global_secrets(cx, "the response")?;
+    }
     let state = up_to_date_state(cx).await?;
     let mut token = Token {
         policies: link::resolve_policy_links(&state, &wanted.policies)?,
@@ -259,11 +263,14 @@ fn with_link_names(state: &State, token: &Token) -> Token {
     }
 }
 
-/// Hides the token's secret unless the caller has `acl:write`.
-fn redact_secret(cx: &Context, token: Token) -> Token {
-    match cx.authorize(&Access::Acl { write: true }) {
-        Ok(()) => token,
-        Err(_) => Token { secret_id: HIDDEN_SECRET.into(), ..token },
+/// Hides the secrets of the tokens that the caller cannot replace.
+fn redact_secrets(cx: &Context, tokens: &mut [Token]) {
+    let hides_all = cx.authorize(&Access::Acl { write: true }).is_err();
+    let hides_global = !hides_all
+        && tokens.iter().any(|token| !token.local)
+        && secrets::check_global_secrets(cx, "the response").is_err();
+    for token in tokens.iter_mut().filter(|token| hides_all || hides_global && !token.local) {
+        token.secret_id = HIDDEN_SECRET.into();
     }
 }
 

@@ -11,7 +11,7 @@ use lictor_core::acl::Access;
 use lictor_mesh::{intention, security};
 use lictor_server::ca::revocation::is_revoked;
 
-use super::super::{Context, HttpError, Request, Response};
+use super::super::{Context, HttpError, Request, Response, secrets};
 use crate::{RequestExt, ResponseExt};
 
 /// `GET /v1/agent/connect/ca/leaf/:service`: returns a leaf certificate and key. Supports blocking
@@ -25,6 +25,7 @@ pub(crate) async fn get_leaf_certificate(
         return Err(HttpError::MissingServiceName);
     }
     cx.authorize(&Access::Leaf { service })?;
+    secrets::check_connection(&cx, &request, &format!("the private key of {service:?}"))?;
     let options = request.options()?;
     let (authority, _) = super::initialized_ca(&cx).await?;
     let enforce =

@@ -11,7 +11,7 @@ use lictor_core::{
 use lictor_server::{ServerError, replication::Secondary};
 
 use super::forward_to_leader;
-use crate::{Context, HttpError, Request, RequestExt, Response, ResponseExt};
+use crate::{Context, HttpError, Request, RequestExt, Response, ResponseExt, endpoints::secrets};
 
 /// `GET /v1/operator/replication`.
 pub(crate) async fn get_report(cx: Context, request: Request) -> Result<Response, HttpError> {
@@ -24,9 +24,20 @@ pub(crate) async fn get_report(cx: Context, request: Request) -> Result<Response
 }
 
 /// `GET /v1/operator/replication/follow`: compares the config entries with those of the primary.
-pub(crate) async fn get_plan(cx: Context, _request: Request) -> Result<Response, HttpError> {
+pub(crate) async fn get_plan(cx: Context, request: Request) -> Result<Response, HttpError> {
     authorize_review(&cx)?;
-    Response::json(&secondary(&cx)?.plan().await?)
+    let mut plan = secondary(&cx)?.plan().await?;
+    // The CLI saves the local entries as a backup, so a hidden key would be lost.
+    if plan.local_entries.iter().any(secrets::has_inline_key) {
+        secrets::check_inline_keys(&cx, &request)?;
+    }
+    let has_keys =
+        plan.differences.iter().filter_map(|it| it.primary.as_ref()).any(secrets::has_inline_key);
+    if has_keys && secrets::check_primary_inline_keys(&cx, &request).is_err() {
+        let entries = plan.differences.iter_mut().filter_map(|it| it.primary.as_mut());
+        entries.for_each(secrets::hide_inline_key);
+    }
+    Response::json(&plan)
 }
 
 /// `PUT /v1/operator/replication/follow`: replaces the config entries with those of the primary.
