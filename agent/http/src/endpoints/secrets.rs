@@ -6,7 +6,10 @@
 //! Each check records its violation, so run it only if the response has such a secret.
 
 use lictor_api::types::{
-    acl::HIDDEN_SECRET, config_entry::ConfigEntry, replication::DatacenterRole, security::Rule,
+    acl::HIDDEN_SECRET,
+    config_entry::{ConfigEntry, INLINE_CERTIFICATE},
+    replication::DatacenterRole,
+    security::Rule,
 };
 use lictor_cluster::acl;
 use lictor_core::{
@@ -65,12 +68,17 @@ pub(super) fn check_primary_inline_keys(cx: &Context, request: &Request) -> Resu
 }
 
 pub(super) fn has_inline_key(entry: &ConfigEntry) -> bool {
-    matches!(entry, ConfigEntry::InlineCertificate(_))
+    entry.kind() == INLINE_CERTIFICATE
 }
 
 pub(super) fn hide_inline_key(entry: &mut ConfigEntry) {
-    if let ConfigEntry::InlineCertificate(entry) = entry {
-        HIDDEN_SECRET.clone_into(&mut entry.private_key);
+    match entry {
+        ConfigEntry::InlineCertificate(entry) => HIDDEN_SECRET.clone_into(&mut entry.private_key),
+        // Another version stored this entry with other fields.
+        ConfigEntry::Document(document) if document["Kind"] == INLINE_CERTIFICATE => {
+            document["PrivateKey"] = HIDDEN_SECRET.into();
+        }
+        _ => {}
     }
 }
 
