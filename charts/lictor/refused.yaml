@@ -23,7 +23,6 @@ rejected:
   server.exposeGossipAndRPCPorts: the servers cannot use host ports; see docs/kubernetes/vms.md to share a mesh with VMs
   server.exposeService.enabled: use extraObjects to add a Service that selects the server pods
   server.extraContainers: use extraObjects to run the containers in separate pods
-  server.auditLogs.enabled: audit logs are a Consul Enterprise feature; remove the value if you can do without them
   server.snapshotAgent.enabled: the servers save snapshots themselves; set server.extraConfig.snapshot.interval, for example to 1h
   client.snapshotAgent.enabled: the servers save snapshots themselves; set server.extraConfig.snapshot.interval, for example to 1h
   externalServers.useSystemRoots: the servers' certificates come from the mesh CA; use externalServers.caCert

@@ -190,6 +190,13 @@ server:
   # renew it yourself.
   serverCert:
     secretName: ""
+  auditLogs:
+    # Write the audit log; see docs/operations/audit.md.
+    enabled: false
+    # Outputs of the audit log, each with a name and the keys of the agent's audit.sink. Files must be under /data. If
+    # empty, the records go to the container's log.
+    # @schema objects
+    sinks: []
   # Additional agent configuration, as YAML or as a JSON string. It overrides the configuration that the chart
   # generates. Keys on which the chart depends are rejected.
   # @schema yaml

@@ -68,7 +68,7 @@ pub struct Servers {
     /// Whether the agent may not know the proxy until the servers are back.
     pub registers_later: bool,
     /// The directories from which a terminating gateway may read private keys.
-    pub key_directories: Vec<String>,
+    pub key_directories: Box<[String]>,
 }
 
 /// Parses an item of [`Servers::key_directories`].

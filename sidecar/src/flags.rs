@@ -399,7 +399,7 @@ fn config_with_servers(
     if directory == of_pod && of_pod.is_some() {
         servers.state_file = servers.state_file.map(StateFile::in_memory);
     }
-    servers.key_directories = proxy.key_directory;
+    servers.key_directories = proxy.key_directory.into();
     let in_pod = |address: SocketAddr| pod.then_some(address);
     let annotations = proxy.annotations_file.or_else(|| pod.then(|| pod_file(ANNOTATIONS_FILE)));
     let upstreams = match annotations {

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Figures beside other servers: one go, runs alternated, medians and ratios printed. Loopback only.
 #
-# usage: tests/bench/run.sh [dns|kv|memory|sidecar|http|gateway|mesh-gateway|cluster|pool|acl|login|register|restore|scale|recovery|views|template|surface|traffic|mesh|xds|replication|datacenters|health|churn|revocation]...
+# usage: tests/bench/run.sh [dns|kv|memory|sidecar|http|gateway|mesh-gateway|cluster|pool|acl|login|register|restore|scale|recovery|views|template|surface|traffic|mesh|xds|replication|datacenters|health|churn|revocation|audit]...
 #        ROUNDS=5 SECONDS_EACH=5 BIN=directory of built binaries (or LICTOR_BIN_DIR)
 #        BEFORE=directory of other binaries tests/bench/run.sh builds trios sidecar register http mesh      two builds of lictor side by side
 #        MODES="cps rr" tests/bench/run.sh sidecar      some of its figures, of those in bench-sidecar.sh and bench-pump.sh; all of them

@@ -166,6 +166,7 @@ impl Running {
         }
         // Gossip stops last, so that a slow request cannot make this node fail its probes.
         self.agent.pools.shutdown().await;
+        flush_audit_log(&self.agent).await;
         // The process ID stays valid.
         std::mem::forget(self._pid_file);
         self.agent.acl.tokens().set_through_api()
@@ -201,5 +202,13 @@ impl Running {
         if let Some(server) = self.agent.server() {
             server.consensus().shutdown().await;
         }
+        flush_audit_log(&self.agent).await;
+    }
+}
+
+async fn flush_audit_log(agent: &Agent) {
+    let log = agent.audit.clone();
+    if log.is_enabled() {
+        drop(tokio::task::spawn_blocking(move || log.flush()).await);
     }
 }

@@ -53,6 +53,7 @@ use lictor_server::{
     tokens::InitialTokens,
 };
 use lictor_store::Store;
+use lictor_telemetry::audit::{AuditLog, SinkError};
 use lictor_transport::{
     connections::Connections, dial::guard::Own, servers::Servers, tls::TlsError,
 };
@@ -89,6 +90,8 @@ pub enum StartError {
         GoDuration(*.0)
     )]
     OfflineTooLong(Duration),
+    #[error(transparent)]
+    Audit(#[from] SinkError),
     /// The PID file cannot be written.
     #[error("pid_file {path:?}")]
     PidFile { path: PathBuf, source: io::Error },
@@ -202,6 +205,7 @@ impl Running {
         let server_rpc = cluster.enter(listeners::bind_server_rpc(&config)).await?;
         let _data_dir = data_dir::open_configured(&mut config)?;
         check_server_downtime(&config)?;
+        let audit = AuditLog::start(&config, !handover.sockets.is_empty())?;
         let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
         let node_id = data_dir::node_id(config.data_dir.as_deref(), config.node_id.as_deref())?;
         let local = Arc::new(LocalState::open(&config, &node_id)?);
@@ -220,17 +224,15 @@ impl Running {
         let forwarder = Arc::new(build_forwarder(&config, &peers));
         let (tasks, store) = (Tasks::new().on(&Handle::current()), Arc::new(Store::default()));
         let primary = Primary::new(&config, forwarder.clone(), store.clone()).map(Arc::new);
-        let acl =
-            Arc::new(build_acl_resolver(&config, &store, &forwarder, primary.clone(), &tasks));
+        let acl = build_acl_resolver(&config, &store, &forwarder, primary.clone(), &tasks);
         acl.tokens().inherit(&handover.tokens);
         let (role, views) = if config.server {
             let remote = build_remote_services(&store, &acl, &forwarder, &pools, &tasks);
-            let outside = (remote, kubernetes.clone());
+            let outside = (remote, kubernetes.clone(), audit.clone());
             let role = start_server(&config, &node_id, &store, &peers, &cluster, outside).await?;
             (Some(with_secondary(role, &config, primary, &acl)), None)
         } else {
-            let own = View::node(&local.node().name);
-            (None, Some(start_catalog_views(&config, own, &store, &forwarder, &acl, &tasks)))
+            (None, Some(start_catalog_views(&config, &local, &store, &forwarder, &acl, &tasks)))
         };
         let (requests, received) = mpsc::channel(16);
         let agent = Arc::new(Agent {
@@ -254,6 +256,7 @@ impl Running {
             calls: TaskTracker::new(),
             requests,
             reloaded: watch::Sender::default(),
+            audit,
             violations: <_>::default(),
             saved_proxy_defaults: <_>::default(),
         });
@@ -328,14 +331,15 @@ fn build_acl_resolver(
     forwarder: &Arc<Forwarder>,
     primary: Option<Arc<Primary>>,
     tasks: &Tasks,
-) -> Acl {
+) -> Arc<Acl> {
     let source = match config.server {
         true => acl::Source::State(store.clone()),
         false => acl::Source::Servers(acl::Servers::new(config, forwarder.clone(), tasks.clone())),
     };
     let acl = Acl::new(config, source);
-    let Some(primary) = primary else { return acl };
-    acl.with_global_tokens(GlobalTokens::new(config, primary, store.clone(), tasks.clone()))
+    let Some(primary) = primary else { return Arc::new(acl) };
+    let global = GlobalTokens::new(config, primary, store.clone(), tasks.clone());
+    Arc::new(acl.with_global_tokens(global))
 }
 
 /// Adds the components of a server in a secondary datacenter, if `primary` is set.
@@ -371,7 +375,7 @@ async fn start_server(
     store: &Arc<Store>,
     peers: &PeerDirectory,
     cluster: &DedicatedRuntime,
-    (remote_services, kubernetes): (Arc<RemoteServices>, Option<Arc<Kubernetes>>),
+    (remote_services, kubernetes, audit): (Arc<RemoteServices>, Option<Arc<Kubernetes>>, AuditLog),
 ) -> Result<ServerRole, StartError> {
     let encryption = load_ca_key_encryption(config)?;
     let initial_tokens = match config.is_secondary_server() && config.acl.replicates_tokens {
@@ -404,6 +408,7 @@ async fn start_server(
             config.is_secondary_server().then(|| config.primary_datacenter.clone()),
         )
         .with_kubernetes(kubernetes)
+        .with_audit_log(audit)
         .with_configured_vault(config.connect.ca.vault.clone());
     let authority = Arc::new(authority.with_key_encryption(encryption));
     let replication = Arc::new(Progress::default());
@@ -457,7 +462,7 @@ fn build_forwarder(config: &RuntimeConfig, peers: &PeerDirectory) -> Forwarder {
 /// are opened on demand.
 fn start_catalog_views(
     config: &RuntimeConfig,
-    own: View,
+    local: &LocalState,
     store: &Arc<Store>,
     forwarder: &Arc<Forwarder>,
     acl: &Arc<Acl>,
@@ -467,7 +472,7 @@ fn start_catalog_views(
     let stream = Stream {
         forwarder: forwarder.clone(),
         datacenter: datacenter.clone(),
-        view: own,
+        view: View::node(&local.node().name),
         token: ViewToken::OfAgent(acl.clone()),
         store: store.clone(),
         disconnected: Arc::default(),

@@ -55,6 +55,8 @@ pub enum LoginError {
 /// The attributes of a verified credential.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Verified {
+    /// The user or workload, for the audit log.
+    pub subject: String,
     /// Input for binding rule selectors: serialized [`Claims`] or [`Account`].
     pub fields: Value,
     /// Values for `${...}` placeholders in bind names.

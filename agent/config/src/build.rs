@@ -3,6 +3,7 @@
 
 mod acl;
 mod addresses;
+mod audit;
 mod bootstrap;
 mod checks;
 mod cluster;
@@ -184,6 +185,7 @@ pub fn build_with_templates(
         check_dialing: checks::dialing(&source)?,
         connect: mesh::connect(&source, &auto_encrypt, &acl, &mut warnings)?,
         security: security::build(&source.security, server, &acl, &mut warnings)?,
+        audit: audit::build(&source, &mut warnings)?,
         kubernetes: mesh::kubernetes(source.kubernetes.as_ref(), &acl)?,
         acl,
         tls: tls::build(&source, server, &auto_encrypt)?,

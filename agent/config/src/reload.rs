@@ -11,7 +11,7 @@ mod dependent;
 mod derived;
 
 use super::runtime::{
-    self, Acl, AutoEncrypt, Connect, Gossip, Http, Join, JoinPool, Limits, Log, LogRotation,
+    self, Acl, Audit, AutoEncrypt, Connect, Gossip, Http, Join, JoinPool, Limits, Log, LogRotation,
     Performance, Raft, RuntimeConfig, Telemetry, Tls,
 };
 
@@ -84,7 +84,7 @@ fn top_level(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
             // Handled by `derived` and `blocks`.
             primary_datacenter, bootstrap_expect, advertise_addr, advertise_addr_wan,
             serf_lan_bind, serf_wan_bind, serf_wan_port, snapshots, join, gossip, listen,
-            performance, raft, acl, connect, tls, auto_encrypt, log, http, limits, telemetry,
+            performance, raft, acl, connect, tls, auto_encrypt, log, http, limits, telemetry, audit,
             // Read at every use, or replaced by a reload.
             node_meta, locality, domain, alt_domain, tagged_addresses, queries, session_ttl_min,
             translate_wan_addrs, sidecar_ports, expose_ports, dns, services, checks, watches,
@@ -184,6 +184,10 @@ fn log(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
         }
         elsewhere { level, rotation, }
     }
+    compare! { Audit(&old.audit, &mut new.audit) => keys;
+        restart { enabled: "audit.enabled", sinks: "audit.sink", }
+        elsewhere {}
+    }
     compare! { LogRotation(&old.log.rotation, &mut new.log.rotation) => keys;
         restart {
             every: "log_rotate_duration",
@@ -249,6 +253,7 @@ fn tls(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
             tls: "auto_encrypt.tls",
             allow_tls: "auto_encrypt.allow_tls",
             dns_san: "auto_encrypt.dns_san",
+            dns_suffixes: "auto_encrypt.dns_suffixes",
             ip_san: "auto_encrypt.ip_san",
         }
         elsewhere {}

@@ -140,6 +140,8 @@ pub struct RuntimeConfig {
     pub connect: Connect,
     /// The profile that this server stores as the leader. `key: security`
     pub security: Option<SecuritySettings>,
+    /// `key: audit`
+    pub audit: Audit,
     /// TLS for server RPC, HTTPS and gRPC. `key: tls` and its legacy aliases
     pub tls: Tls,
     /// Automatic TLS certificates for client agents. `key: auto_encrypt`
@@ -409,6 +411,23 @@ pub struct Log {
     pub syslog: bool,
     /// Syslog facility code (RFC 3164). `key: syslog_facility`
     pub syslog_facility: u8,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Audit {
+    /// `key: audit.enabled`
+    pub enabled: bool,
+    /// `key: audit.sink`
+    pub sinks: Vec<AuditSink>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AuditSink {
+    pub name: String,
+    /// `None` stands for standard output.
+    pub path: Option<PathBuf>,
+    pub mode: u32,
+    pub rotation: LogRotation,
 }
 
 /// Log file rotation and retention.

@@ -19,6 +19,7 @@ use serde_json::{Map, Value};
 use super::keys;
 
 mod acl;
+mod audit;
 mod cluster;
 mod dns;
 mod http;
@@ -33,6 +34,7 @@ mod tls;
 mod ui;
 
 pub use acl::{AclSource, AclTokensSource};
+pub use audit::{AuditSinkSource, AuditSource};
 pub use cluster::{
     AutoEncryptSource, AutopilotSource, GossipTimingSource, LocalitySource, PerformanceSource,
     SnapshotSource,
@@ -544,6 +546,8 @@ section! {
             },
             /// The rules that separate teams.
             security: SecuritySource { block },
+            /// The audit log.
+            audit: AuditSource { block },
             /// Kubernetes integration.
             kubernetes: Option<KubernetesSource> { block },
             /// TLS for server RPC, HTTPS and gRPC.
@@ -613,8 +617,6 @@ section! {
             dns_config: DnsConfig { block },
         }
         "Ignored keys" {
-            /// Audit log, a feature of Consul Enterprise.
-            audit: Option<Value> { ignored, example: r#"{"enabled":true}"# },
             /// Servers do not configure client agents. Use `auto_encrypt` for certificates, and
             /// files for the gossip key and ACL settings.
             auto_config: Option<Value> { ignored, example: r#"{"enabled":true}"# },

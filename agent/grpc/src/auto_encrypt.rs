@@ -130,6 +130,7 @@ async fn authorize(
     let token = token.map_or(ANONYMOUS_SECRET, Secret::expose);
     let caller = agent.acl.caller(Some(token)).await;
     let (_, caller) = caller.map_err(|error| Status::unauthenticated(error.to_string()))?;
+    agent.audit_caller(&caller);
     let access = Access::Node { name: &node.into(), write: true, synthetic: false };
     caller.authorize(&access).map_err(|error| Status::permission_denied(error.to_string()))?;
     Ok(caller)

@@ -29,6 +29,7 @@ use lictor_mesh::security::{check_certificate, links::grants_server_certificate}
 use lictor_node::Agent;
 use lictor_runtime::log_throttle::LogThrottle;
 use lictor_server::{ca::CaError, rebuild::StartupCheck};
+use lictor_telemetry::audit::{self, ActorKind};
 use tonic::{Request, Status, metadata::MetadataMap};
 
 use super::registration::PodRegistrations;
@@ -75,6 +76,7 @@ pub(super) async fn identify(
     peer: Option<Peer>,
 ) -> Result<Requester, Status> {
     if peer == Some(Peer::Unix) {
+        agent.audit_caller(&acl::local());
         return Ok(Requester::Other(Credential::Verified, acl::local()));
     }
     let Some(kubernetes) = &agent.kubernetes else {
@@ -93,7 +95,7 @@ pub(super) async fn identify(
         }
         None => return identify_by_acl_token(agent, metadata, peer).await,
     };
-    match kubernetes.identify(token, peer.and_then(Peer::ip)).await {
+    match kubernetes.identify(token, peer.and_then(Peer::ip)).await.inspect(audit_pod) {
         Ok(identity) => match identity.pod.clone() {
             Some(pod) => match agent.wait_for_startup_check(StartupCheck::Done).await {
                 Ok(()) => Ok(Requester::Pod { identity, pod }),
@@ -111,6 +113,15 @@ pub(super) async fn identify(
             Err(Status::unavailable("the token cannot be reviewed right now"))
         }
     }
+}
+
+fn audit_pod(Identity { namespace, service_account, pod }: &Identity) {
+    audit::note(|record| {
+        record.actor.kind = ActorKind::Pod;
+        record.actor.subject =
+            format!("system:serviceaccount:{namespace}:{service_account}").into();
+        record.actor.description = pod.as_ref().map_or("", |it| &it.name).into();
+    });
 }
 
 /// The service for which a caller may get a certificate.
@@ -240,6 +251,7 @@ async fn identify_by_acl_token(
         acl::AclError::NoPrimary { .. } => Status::unavailable(error.to_string()),
         _ => Status::unauthenticated(error.to_string()),
     })?;
+    agent.audit_caller(&caller);
     refuse_revoked(agent, &credential)?;
     Ok(Requester::Other(credential, caller))
 }

@@ -8,6 +8,7 @@
 
 mod address_names;
 mod admission;
+mod audit;
 pub mod auto_encrypt;
 mod forward;
 mod framing;
@@ -52,6 +53,8 @@ use tonic::{
     service::{Routes, interceptor::InterceptedService},
 };
 
+use crate::audit::audited;
+
 /// The result of a gRPC handler.
 ///
 /// The services avoid `#[async_trait]`, and their trait methods only call ordinary functions. Under
@@ -80,6 +83,8 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
     let replication = ReplicationServer::new(replication)
         .max_decoding_message_size(MAX_CONFIGURATION_BYTES)
         .max_encoding_message_size(MAX_COMMAND_BYTES);
+    let (mesh, xds, traffic) = (audited(agent, mesh), audited(agent, xds), audited(agent, traffic));
+    let (auto_encrypt, replication) = (audited(agent, auto_encrypt), audited(agent, replication));
     let within_cluster = |code| {
         let server = server.clone();
         move |request| check_cluster_id_header(&server, &request, code).map(|()| request)
@@ -120,8 +125,11 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
     let traffic = traffic.max_decoding_message_size(MAX_REPORT_BYTES);
     let xds = xds::XdsService::for_server(agent.clone(), shutdown.clone(), Some(reports));
     let xds = framing::HandlerService(xds);
-    let mesh = framing::HandlerService(Arc::new(mesh::Mesh::new(agent, shutdown)));
-    routes.add_service(mesh).add_service(traffic).add_service(xds)
+    let mesh = framing::HandlerService(Arc::new(mesh::Mesh::new(agent.clone(), shutdown)));
+    routes
+        .add_service(audited(&agent, mesh))
+        .add_service(audited(&agent, traffic))
+        .add_service(audited(&agent, xds))
 }
 
 /// Counts a call against the same rate limits as HTTP requests.

@@ -148,6 +148,9 @@ impl Mesh {
             }
             (Err(status), _) => return Err(status),
         };
+        if gateway::find(&target).is_some() {
+            crate::audit::note_key_stream(target.subject().service());
+        }
         gateway::check_support(&self.agent.store.snapshot(), &target, &request)?;
         let mut watch = Watch::new(&self.agent, requester, target, request, policy, slot)?;
         watch.is_plaintext = is_plaintext;

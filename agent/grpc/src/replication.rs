@@ -13,9 +13,13 @@ use futures_util::{StreamExt as _, stream};
 use lictor_api::{
     query::Consistency,
     server::v1::{self, replication_server},
+    types::security::Rule,
 };
 use lictor_cluster::{acl, federation};
-use lictor_core::state::{ConfigEntries, State, Topic, WatchSet, acl::SecretHash, view::View};
+use lictor_core::{
+    acl::Access,
+    state::{ConfigEntries, State, Topic, WatchSet, acl::SecretHash, view::View},
+};
 use lictor_mesh::rebuild::Awaited;
 use lictor_node::Agent;
 use lictor_runtime::{
@@ -274,8 +278,16 @@ async fn current_state(
 fn authorize(agent: &Agent, state: &State, token: &SecretHash) -> Result<(), Status> {
     let caller =
         agent.acl.by_hash(token).map_err(|it| Status::permission_denied(it.to_string()))?;
+    agent.audit_caller(&caller);
     if !caller.may_read_all_config_entries() {
         return Err(Status::permission_denied("the token lacks permission 'acl:write'"));
+    }
+    // This applies even without an inline certificate, so that the first one cannot stop replication.
+    if !caller.may(&Access::Acl { write: true }) && !caller.may(&Access::Mesh { write: true }) {
+        let problem = "the replication token is read-only, but config entries can hold keys";
+        let violation = state.cluster.security.violation(Rule::InlineKeys, "", problem.to_owned());
+        let result = agent.violations.enforce(&caller, vec![violation]);
+        result.map_err(|it| Status::permission_denied(it.to_string()))?;
     }
     require_primary(agent, state)
 }

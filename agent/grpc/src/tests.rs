@@ -1,6 +1,7 @@
 //! Tests of the mesh service over real sockets, with an in-memory agent and a tonic client.
 
 mod access;
+mod audit;
 mod gateway;
 mod limits;
 mod policy;

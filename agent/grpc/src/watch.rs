@@ -14,11 +14,12 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
     default_policy::DefaultPolicy,
-    mesh::v1::WatchRequest,
-    types::{catalog::ServiceKind, revocation::TokenProxy},
+    mesh::v1::{WatchRequest, gateway_certificate::Source},
+    types::{acl::HIDDEN_SECRET, catalog::ServiceKind, revocation::TokenProxy, security::Rule},
 };
 use lictor_cluster::{
     acl::{self, Acl},
+    message::PLAINTEXT_HEADER,
     prepared_query,
 };
 use lictor_core::state::{State, WatchSet, acl::StoredToken};
@@ -36,6 +37,7 @@ use lictor_server::{
     remote_services::{Leases, RemoteServices},
 };
 use lictor_store::Subscription;
+use lictor_transport::listener;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -69,6 +71,8 @@ pub(super) struct Watch {
     config_inputs: Subscription,
     /// Watches the inputs of [`UpstreamPlan::compile`].
     upstream_inputs: Subscription,
+    /// The result of [`is_plaintext`] for the stream's call.
+    pub(super) is_plaintext: bool,
     has_logged_omitted_rules: bool,
     not_before: Instant,
     _slot: Slot,
@@ -133,6 +137,7 @@ impl Watch {
             plan: UpstreamPlan::default(),
             config_inputs: Subscription::new(agent.store.clone()),
             upstream_inputs: Subscription::new(agent.store.clone()),
+            is_plaintext: true,
             has_logged_omitted_rules: false,
             not_before: Instant::now(),
             _slot: slot,
@@ -168,6 +173,25 @@ impl Watch {
     /// Checks that the caller may still act for the proxy's service.
     pub(super) fn authorize(&self) -> Result<(), Status> {
         identity::authorize(&self.agent, &self.requester, self.target.subject().service()).map(drop)
+    }
+
+    /// Checks that the stream can carry a private key. Otherwise only the key is withheld, because the
+    /// proxy must still get new intentions and revocations.
+    pub(super) fn check_connection(&self) -> Result<(), String> {
+        if !self.is_plaintext {
+            return Ok(());
+        }
+        let (state, subject) = (self.agent.store.snapshot(), self.target.subject());
+        let service = subject.service();
+        let problem = format!("a private key of {service:?} would cross the network in plaintext");
+        let violation = state.cluster.security.violation(Rule::PlaintextKeys, service, problem);
+        let caller = match &self.requester {
+            Requester::Other(_, caller) => caller.clone(),
+            // The caller only labels the record.
+            Requester::Pod { .. } => acl::local(),
+        };
+        let result = self.agent.violations.enforce(&caller, vec![violation]);
+        result.map_err(|refusal| refusal.to_string())
     }
 
     pub(super) fn authorize_certificate(&self) -> Result<(), Status> {
@@ -280,6 +304,10 @@ impl Watch {
         if is_config_outdated {
             let compiled = proxy::compile(state, &mut config_topics, subject, options);
             if let Some((mut compiled, plan)) = compiled {
+                if private_keys(&mut compiled).next().is_some() && self.check_connection().is_err()
+                {
+                    private_keys(&mut compiled).for_each(|it| HIDDEN_SECRET.clone_into(it));
+                }
                 add_agent_settings(agent, state, &mut config_topics, &self.target, &mut compiled);
                 (config, self.plan) = (Some(compiled), plan);
             }
@@ -302,6 +330,20 @@ impl Watch {
         }
         Ok(Some(Compiled { config, upstreams, index: state.index }))
     }
+}
+
+/// Returns whether any hop of a call is a plaintext connection beyond loopback.
+pub(super) fn is_plaintext<T>(request: &tonic::Request<T>) -> bool {
+    request.metadata().contains_key(PLAINTEXT_HEADER)
+        || request.extensions().get::<listener::Caller>().is_some_and(|it| it.is_plaintext)
+}
+
+fn private_keys(config: &mut ProxyConfig) -> impl Iterator<Item = &mut String> {
+    let certificates = config.gateway.iter_mut().flat_map(|it| &mut it.settings.certificates);
+    certificates.filter_map(|it| match &mut it.source {
+        Some(Source::Inline(pair)) => Some(&mut pair.private_key_pem),
+        _ => None,
+    })
 }
 
 /// Fills in the parts of `config` that the replicated state alone does not determine.

@@ -155,6 +155,7 @@ impl XdsServer {
         let opening = Opening::read(body).await?;
         let (requester, target) = match self.authorize(&head, requester, &opening.node.id).await {
             Err(refusal) if is_withdrawal(&refusal) => {
+                lictor_telemetry::audit::note(|it| it.deny(refusal.message()));
                 return withdrawn::serve(self, head, opening, refusal, slot).map(stream_response);
             }
             result => result?,
@@ -166,8 +167,10 @@ impl XdsServer {
             reporter.submit_refusal(&message).await;
             return Err(Status::failed_precondition(message));
         }
+        crate::audit::note_key_stream(target.subject().service());
         let policy = crate::relay::client_policy(head.metadata());
-        let watch = Watch::new(&self.agent, requester, target, capabilities(), policy, slot)?;
+        let mut watch = Watch::new(&self.agent, requester, target, capabilities(), policy, slot)?;
+        watch.is_plaintext = crate::watch::is_plaintext(&head);
         let opening = match &self.reports {
             Some(reports) => reports.attach(&head, opening),
             None => opening,

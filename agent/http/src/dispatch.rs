@@ -11,7 +11,7 @@ use std::{
     net::SocketAddr,
     panic::AssertUnwindSafe,
     sync::Arc,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -27,12 +27,15 @@ use lictor_api::{
 };
 use lictor_node::Agent;
 use lictor_server::archive::UploadedArchive;
-use lictor_telemetry::metrics;
+use lictor_telemetry::{
+    audit::{Event, note},
+    metrics,
+};
 use lictor_transport::MAX_REQUEST_BYTES;
-use tokio::task;
+use tokio::{task, time::timeout};
 
 use super::{
-    Context, HttpError, Peer, Request, Response, cached, primary,
+    Context, HttpError, Peer, Request, Response, audit, cached, primary,
     routes::{self, Handler, Route, RouteMatch},
     translate,
 };
@@ -118,7 +121,10 @@ pub(super) async fn handle_request(
     };
     let pretty = request.has("pretty");
     let gzip = request.accepts_gzip();
-    let mut response = catch_errors(dispatch(agent, found, request)).await;
+    let mut response = match agent.audit.is_enabled() {
+        true => dispatch_with_audit(agent, found, request).await,
+        false => catch_errors(dispatch(agent, found, request)).await,
+    };
     // Remove the header from a forwarded response. Only the agent that received the request from
     // the client reports whether addresses are translated.
     response.headers.remove(&TRANSLATE_ADDRESSES_HEADER);
@@ -128,6 +134,28 @@ pub(super) async fn handle_request(
     response
         .with(DEFAULT_ACL_POLICY_HEADER, HeaderValue::from_static(agent.acl.default_policy()))
         .finish(indented, pretty, gzip)
+}
+
+/// Boxed, so that requests without an audit log keep their size.
+fn dispatch_with_audit(
+    agent: &Arc<Agent>,
+    found: RouteMatch,
+    request: Request,
+) -> BoxFuture<'_, Response> {
+    let (record, path) = (audit::begin(agent, &request), found.route().map_or("", |it| it.path));
+    let handling = catch_errors(dispatch(agent, found, request));
+    let handling = handling.inspect(move |response| note(|it| audit::finish(it, path, response)));
+    Box::pin(agent.audit.scope(record, handling))
+}
+
+/// Names the caller of a request that a server has handled.
+async fn audit_forwarded_caller(agent: &Arc<Agent>, request: &Request, status: StatusCode) {
+    let mut is_recorded = false;
+    note(|it| is_recorded = it.event != Event::Request || status == StatusCode::FORBIDDEN);
+    if is_recorded && !status.is_server_error() {
+        // Usually the token is cached. The server's record names the caller in any case.
+        drop(timeout(Duration::from_secs(1), Context::identify(agent, request)).await);
+    }
 }
 
 /// Converts handler errors and panics to responses, so that a panic fails only one request.
@@ -179,6 +207,7 @@ async fn dispatch_method(
             allow: route.allow(),
         });
     };
+    note(|it| it.event = audit::event(route.path, request.method(), request.tail()));
     let started = Instant::now();
     // A forwarded request is timed by the agent that received it from the client.
     let times = (!request.peer.is_forwarded()).then(|| route.latency_metric(action));
@@ -224,6 +253,7 @@ async fn handle_or_forward(
         && agent.secondary().is_some()
         && let Some(response) = Box::pin(primary::forward_write(agent, route, &request)).await?
     {
+        Box::pin(audit_forwarded_caller(agent, &request, response.status)).await;
         return Ok(response);
     }
     let context = match route.is_public {
@@ -291,7 +321,11 @@ async fn forward(
     {
         request.set_token(&token);
     }
+    note(|it| it.forwarded_to = datacenter.as_str().into());
     let response = agent.forwarder.http(&datacenter, &request, config.queries.max_wait).await?;
+    if agent.audit.is_enabled() {
+        Box::pin(audit_forwarded_caller(agent, &request, response.status)).await;
+    }
     // Only the agent that received the request from the client translates addresses.
     let is_remote = request.datacenter().is_some_and(|requested| requested != config.datacenter);
     let translates = config.translate_wan_addrs && is_remote && !request.peer.is_forwarded();

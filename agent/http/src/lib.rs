@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod anonymous;
+mod audit;
 mod body;
 mod cached;
 pub mod connection;

@@ -145,6 +145,7 @@ async fn send(
 ) -> Result<Response, HttpError> {
     let primary = &secondary.primary;
     let mut request = request.clone();
+    lictor_telemetry::audit::note(|it| it.forwarded_to = primary.datacenter().into());
     request.set_datacenter(primary.datacenter());
     request.remove_token();
     if let Some(token) = token {

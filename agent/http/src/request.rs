@@ -30,7 +30,7 @@ use lictor_server::Server;
 use serde::de::DeserializeOwned;
 
 use super::{
-    HttpError, Peer, Request, Response, anonymous, quota,
+    HttpError, Peer, Request, Response, anonymous, audit, quota,
     routes::{Handler, Route},
 };
 
@@ -54,6 +54,7 @@ impl Context {
     /// [`HttpError::Kubernetes`] if the token review is unavailable.
     pub async fn identify(agent: &Arc<Agent>, request: &Request) -> Result<Self, HttpError> {
         let (credential, caller) = authenticate_caller(agent, request).await?;
+        agent.audit_caller(&caller);
         Ok(Self { agent: agent.clone(), caller, credential, view: None })
     }
 
@@ -217,7 +218,10 @@ impl Context {
             let reserves = quota::check_quotas(&server.store().snapshot(), &command, &quotas)?;
             self.enforce_shares(reserves).await?;
         }
-        Ok(server.commit(command).await?)
+        audit::note_submission(&self.agent, &command);
+        let result = server.commit(command).await;
+        audit::note_commit(&result);
+        Ok(result?)
     }
 
     /// Applies the shares of quotas to a registration with this agent. A server syncs it without a token.

@@ -13,6 +13,7 @@
 mod group;
 mod limits;
 mod receive;
+mod respond;
 mod unread;
 
 use std::{
@@ -27,31 +28,18 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::{
-    FutureExt, StreamExt,
+    FutureExt,
     future::{BoxFuture, join_all},
-    stream,
 };
-use http::{
-    Method, StatusCode, Version,
-    header::{CONTENT_TYPE, HeaderName},
-};
-use http_body_util::{Either, Full, StreamBody};
-use hyper::{
-    body::{Frame, Incoming},
-    server::conn::http2,
-    service::service_fn,
-};
+use http::StatusCode;
+use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use lictor_cluster::message::{self, headers};
-use lictor_config::runtime::Network;
 use lictor_node::Agent;
 use lictor_runtime::{
     Tasks,
     accept::{self, Accepted, Connections, Slot},
 };
-use lictor_server::ServerError;
 use lictor_transport::{listener::Streams, tls::TlsConfig};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
@@ -62,17 +50,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use super::{
-    Api, HttpError, Peer, Request, Response,
-    body::{self, BodyBudget},
-    dispatch::{find, handle_request},
-    origin::{self, OriginHeaders, RequestInfo},
-    routes::{Route, RouteMatch},
-};
-use crate::connection::{Body, HeaderLimits, ResponseFuture};
+use super::{Api, Peer, body::BodyBudget, routes::Route};
+use crate::connection::{HeaderLimits, ResponseFuture};
 use group::ListenerGroup;
 pub use limits::{ServerLimits, StreamLimit};
-use receive::will_send_body;
+use respond::capture_log_info;
 use unread::{CHUNK_BYTES, UnreadBudget};
 
 /// Timeout for the headers of the first request. Kept short, so that unused connections do not
@@ -111,8 +93,6 @@ const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 256 << 10;
 /// Time for in-flight requests to finish after shutdown starts.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
-/// Time for a blocking query to read the current data before an upgrade.
-const LAST_READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a new connection to send its first bytes after shutdown starts. Clients do not retry a
 /// request that fails on a new connection.
 const FIRST_BYTES_GRACE: Duration = Duration::from_millis(250);
@@ -255,21 +235,6 @@ struct Server {
     http2: http2::Builder<Streams>,
     max_header_bytes: Option<u32>,
     shutdown: CancellationToken,
-}
-
-/// Start time, method and path of a request. `None` unless debug logging is enabled.
-type RequestLogInfo = Option<Box<(Instant, Method, String)>>;
-
-/// How to handle a request, decided from its headers.
-enum RequestPlan {
-    /// Respond with an error. Boxed to keep the future of a blocking request small.
-    Rejected(Box<Response>),
-    /// Pass the request to a gRPC service.
-    Grpc(Routes, Box<http::Request<Incoming>>, Peer),
-    /// Receive the body, then run the handler.
-    WithBody(Box<http::Request<Incoming>>, RouteMatch, Peer),
-    /// Run the handler without a body.
-    WithoutBody(Request, RouteMatch),
 }
 
 impl Server {
@@ -431,161 +396,6 @@ impl Server {
             }
         }
     }
-
-    /// Handles one request. The futures for uncommon cases are boxed, because the returned future
-    /// is allocated for every request.
-    ///
-    /// The headers must be parsed before the future is created, so that hyper's read buffer is no
-    /// longer referenced. Otherwise hyper allocates a second read buffer when it checks for a
-    /// closed connection, which happens before it first polls the future.
-    fn respond(
-        self: Arc<Self>,
-        plan: Result<RequestPlan, HttpError>,
-        logged: RequestLogInfo,
-    ) -> impl Future<Output = http::Response<Body>> {
-        let plan =
-            plan.unwrap_or_else(|error| RequestPlan::Rejected(Box::new(error.into_response())));
-        async move {
-            let mut response = match plan {
-                RequestPlan::Rejected(response) => *response,
-                RequestPlan::Grpc(services, request, peer) => {
-                    return Box::pin(self.call_grpc(services, *request, peer)).await;
-                }
-                RequestPlan::WithBody(request, found, peer) => {
-                    Box::pin(self.handle_with_body(*request, found, peer)).await
-                }
-                RequestPlan::WithoutBody(request, found) => self.handle(found, request).await,
-            };
-            if let Some((started, method, path)) = logged.map(|logged| *logged) {
-                let latency_us = started.elapsed().as_micros() as u64;
-                tracing::debug!(%method, path, status = response.status.as_u16(), latency_us, "http request");
-            }
-            let config = self.agent.config.load();
-            for (name, value) in &config.http.response_headers {
-                // The headers were validated when the configuration was loaded.
-                if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value.parse()) {
-                    response.headers.insert(name, value);
-                }
-            }
-            let mut out = http::Response::new(match (response.parts, response.live) {
-                (None, None) => Either::Left(Full::new(response.body)),
-                (Some(parts), _) => Either::Right(streamed_body(parts)),
-                (None, Some(live)) => {
-                    Either::Right(body_until_shutdown(self.shutdown.clone(), live))
-                }
-            });
-            *out.status_mut() = response.status;
-            *out.headers_mut() = response.headers.into_map();
-            out
-        }
-    }
-
-    /// Routes a request and applies the checks that need only its headers.
-    fn plan_request(
-        &self,
-        request: http::Request<Incoming>,
-        peer: Peer,
-        is_tls: bool,
-    ) -> Result<RequestPlan, HttpError> {
-        let kind = headers::get(request.headers(), &CONTENT_TYPE);
-        let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-        // gRPC requires HTTP/2, which browsers only use over TLS. The origin checks below therefore
-        // only need to cover the HTTP API.
-        let is_grpc = is_grpc && request.version() == Version::HTTP_2;
-        if is_grpc && let Some(grpc) = &self.grpc {
-            return Ok(RequestPlan::Grpc(grpc.clone(), Box::new(request), peer));
-        }
-        let found = find(&self.agent, self.routes, request.uri().path());
-        let admitted = self.check_http_restrictions(&request, found.route(), peer, is_tls);
-        if admitted.is_ok() && body::handler_needs_body(request.method(), found.route()) {
-            return Ok(RequestPlan::WithBody(Box::new(request), found, peer));
-        }
-        let will_send_body = will_send_body(&request);
-        let (head, incoming) = request.into_parts();
-        if will_send_body {
-            self.discard(incoming);
-        }
-        admitted?;
-        Ok(RequestPlan::WithoutBody(Request::new(head, Bytes::new(), peer)?, found))
-    }
-
-    /// Rejects blocked endpoints, writes from disallowed addresses and cross-site requests.
-    fn check_http_restrictions(
-        &self,
-        request: &http::Request<Incoming>,
-        route: Option<&Route>,
-        peer: Peer,
-        is_tls: bool,
-    ) -> Result<(), HttpError> {
-        let config = self.agent.config.load();
-        let rules = &config.http;
-        if rules.block_endpoints.iter().any(|path| request.uri().path().starts_with(path)) {
-            return Err(HttpError::Blocked);
-        }
-        let Peer::Tcp(address) = peer else { return Ok(()) };
-        let reads = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
-        let may_write = |network: &Network| network.contains(address.ip());
-        if !reads && !rules.allow_write_from.is_empty() {
-            let allowed = rules.allow_write_from.iter().any(may_write);
-            allowed.then_some(()).ok_or(HttpError::RestrictedWrite)?;
-        }
-        let is_secret = route.is_some_and(|route| route.has_secrets);
-        let info = RequestInfo { method: request.method(), is_secret, is_tls };
-        let sender = OriginHeaders::of(request.uri(), request.headers());
-        origin::check_origin(sender, info, &config)
-    }
-
-    /// Dispatches a request. Blocking queries are aborted at shutdown.
-    async fn handle(&self, found: RouteMatch, request: Request) -> Response {
-        let blocks = request.has("index") || request.has("hash");
-        let copy = (blocks && request.method() == Method::GET).then(|| request.clone());
-        // Pinned in place, because `select!` would otherwise store the future twice.
-        let handling = pin!(handle_request(&self.agent, found, request));
-        tokio::select! {
-            // Prefer a ready response over the shutdown error.
-            biased;
-            response = handling => response,
-            () = self.shutdown.cancelled(), if blocks => {
-                let current = Box::pin(self.read_before_upgrade(copy)).await;
-                current.unwrap_or_else(|| HttpError::Server(ServerError::ShuttingDown).into_response())
-            }
-        }
-    }
-
-    /// Ends a blocking query as its timeout would. Many clients give up a lock after one error.
-    async fn read_before_upgrade(&self, request: Option<Request>) -> Option<Response> {
-        let mut request = request.filter(|_| self.agent.upgrading.is_cancelled())?;
-        request.unblock();
-        let found = find(&self.agent, self.routes, request.path());
-        timeout(LAST_READ_TIMEOUT, handle_request(&self.agent, found, request)).await.ok()
-    }
-}
-
-/// Captures the request details for the debug log.
-fn capture_log_info(request: &http::Request<Incoming>) -> RequestLogInfo {
-    // Do not use `tracing::enabled!` here. After that macro runs, log outputs that have their own
-    // filter skip the next event of this thread.
-    let is_logged = tracing::Level::DEBUG <= tracing::level_filters::LevelFilter::current();
-    is_logged.then(|| {
-        Box::new((Instant::now(), request.method().clone(), request.uri().path().to_owned()))
-    })
-}
-
-/// Returns a streamed body. An error aborts the transfer, so that the client does not mistake a
-/// partial body for a complete one.
-fn streamed_body(parts: message::Parts) -> tonic::body::Body {
-    let frames = stream::try_unfold(parts, |mut parts| async move {
-        let part = parts.next().await?;
-        Ok::<_, io::Error>(part.map(|part| (Frame::data(part), parts)))
-    });
-    tonic::body::Body::new(StreamBody::new(frames))
-}
-
-/// Returns a streamed body that continues until shutdown or until the connection closes.
-fn body_until_shutdown(shutdown: CancellationToken, live: message::Live) -> tonic::body::Body {
-    let parts = live.0.take_until(shutdown.cancelled_owned());
-    let frames = parts.map(|part| Ok::<_, Infallible>(Frame::data(part)));
-    tonic::body::Body::new(StreamBody::new(frames))
 }
 
 /// Writes an HTTP/1.1 error response and closes the connection.

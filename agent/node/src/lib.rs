@@ -33,13 +33,14 @@ use lictor_server::{
     tokens::InitialTokens,
 };
 use lictor_store::Store;
-use lictor_telemetry::metrics;
+use lictor_telemetry::{audit::AuditLog, metrics};
 use lictor_transport::tls::TlsError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::events::Events;
 
+mod audit;
 pub mod certificates;
 pub mod data_dir;
 mod datacenters;
@@ -98,6 +99,7 @@ pub struct Agent {
     pub requests: mpsc::Sender<Request>,
     /// Notifies subscribers after each configuration reload.
     pub reloaded: watch::Sender<()>,
+    pub audit: AuditLog,
     pub violations: violations::Violations,
     /// The JSON of the entry when a client agent last connected an Envoy to a server.
     pub saved_proxy_defaults: ArcSwapOption<Vec<u8>>,

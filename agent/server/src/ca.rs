@@ -10,6 +10,7 @@
 //! in or held by Vault. A secondary datacenter signs with an intermediate of the primary.
 
 pub mod at_rest;
+mod audit;
 mod backup;
 pub mod expiry;
 mod external_expiry;
@@ -214,6 +215,7 @@ pub struct MeshCa {
     leaf_cache: LeafCache,
     pub token_streams: Arc<token_streams::TokenStreams>,
     encryption: Option<KeyEncryption>,
+    audit: lictor_telemetry::audit::AuditLog,
     vault_error: ArcSwapOption<String>,
     external_expiries: ArcSwap<external_expiry::ExternalExpiries>,
     /// The Vault settings in this server's configuration files.
@@ -232,6 +234,7 @@ impl MeshCa {
             leaf_cache: LeafCache::default(),
             token_streams: Arc::default(),
             encryption: None,
+            audit: <_>::default(),
             vault_error: ArcSwapOption::empty(),
             external_expiries: ArcSwap::default(),
             configured_vault: None,
@@ -421,6 +424,7 @@ impl MeshCa {
         if let Some(token) = grant.token {
             Box::pin(self.record_token(token, service, issued.not_after.unsigned_abs())).await?;
         }
+        self.audit_certificate("service", service, &issued.chain[0], grant.token);
         Ok(SignedLeafCertificate { issued, spiffe_id, ca })
     }
 
@@ -440,6 +444,7 @@ impl MeshCa {
             names: &names,
         };
         let issued = issue(&ca, &key, identity).await?;
+        self.audit_certificate("agent", &request.node, &issued.chain[0], None);
         Ok(SignedCertificate {
             chain: issued.chain.iter().map(|certificate| certificate.to_vec()).collect(),
             not_after: issued.not_after,

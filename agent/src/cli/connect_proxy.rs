@@ -221,7 +221,7 @@ impl ProxyCommand {
                 subject,
                 state_file,
                 registers_later,
-                key_directories: self.gateway_flags.key_directory.clone(),
+                key_directories: self.gateway_flags.key_directory.clone().into(),
             }),
             upstreams: Upstreams::Fixed(upstreams),
             public_listener: self.listen,

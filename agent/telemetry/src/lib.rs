@@ -2,5 +2,6 @@
 
 #![forbid(unsafe_code)]
 
+pub mod audit;
 pub mod log;
 pub mod metrics;

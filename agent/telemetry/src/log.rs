@@ -3,7 +3,7 @@
 //! Logs go to stdout, where scripts and tutorials expect them, and optionally to a file and to
 //! syslog. Clients with `agent:read` can stream them from `/v1/agent/monitor`.
 
-mod file;
+pub(crate) mod file;
 mod syslog;
 
 use std::{

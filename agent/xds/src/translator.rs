@@ -88,6 +88,12 @@ impl Translator {
         self.certificate.add(tls::certificate(leaf));
     }
 
+    /// A running Envoy keeps its earlier certificate.
+    pub fn withhold_certificate(&mut self, reason: String) {
+        self.certificate.problems.clear();
+        self.certificate.report(reason);
+    }
+
     /// Replaces the configuration. After the first call, an unchanged `config` may be omitted.
     /// Returns `None` if more than endpoints may have changed.
     pub fn update(

@@ -96,6 +96,21 @@
 {{- if include "lictor.on" (list . .Values.ui.enabled) }}
 {{- $_ := set $config "ui_config" (include "lictor.uiConfig" .Values.ui | fromJson) }}
 {{- end }}
+{{- if $server.auditLogs.enabled }}
+{{- $sinks := dict }}
+{{- range $server.auditLogs.sinks }}
+{{- $name := toString (.name | default "audit") }}
+{{- $path := toString .path | clean }}
+{{- if hasKey $sinks $name }}
+{{- fail (printf "server.auditLogs.sinks has the name %q twice: give each sink its own name" $name) }}
+{{- else if not (regexMatch "^(/consul)?/data/|^/dev/std(out|err)$" $path) }}
+{{- fail (printf "server.auditLogs.sinks: the servers cannot write to %q; use a file under /data, or /dev/stdout" $path) }}
+{{- end }}
+{{- /* Consul's chart mounts the volume at /consul/data. */}}
+{{- $_ := set $sinks $name (set (omit . "name") "path" (trimPrefix "/consul" $path)) }}
+{{- end }}
+{{- $_ := set $config "audit" (dict "enabled" true "sink" $sinks) }}
+{{- end }}
 {{- $extra := include "lictor.yaml" (list . "server.extraConfig" $server.extraConfig "map") | fromYaml }}
 {{- $config = mergeOverwrite $config $extra }}
 {{- include "lictor.withoutNulls" $config }}

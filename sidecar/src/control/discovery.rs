@@ -376,7 +376,7 @@ pub(super) fn request(
         supports_gateways: true,
         supports_sni: true,
         supports_address_guard: true,
-        key_directories: config.key_directories.clone(),
+        key_directories: config.key_directories.to_vec(),
         allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
     }
 }
@@ -396,7 +396,7 @@ mod tests {
         let config = Servers {
             state_file: None,
             registers_later: false,
-            key_directories: Vec::new(),
+            key_directories: Box::default(),
             addresses: Vec::new(),
             tls: None,
             credential,

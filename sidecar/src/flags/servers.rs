@@ -96,7 +96,7 @@ impl ControlFlags {
         Ok(Servers {
             state_file: None,
             registers_later: false,
-            key_directories: Vec::new(),
+            key_directories: Box::default(),
             addresses,
             tls: self.server_name.map(|name| ServerTls { roots, server_name: Some(name) }),
             credential: token_file.map_or(acl_token, Credential::TokenFile),
@@ -118,7 +118,7 @@ impl ControlFlags {
         Ok(Servers {
             state_file: None,
             registers_later: false,
-            key_directories: Vec::new(),
+            key_directories: Box::default(),
             addresses: vec![address],
             tls: tls.map(|tls| ServerTls {
                 roots: TrustedCas::Pem(tls.ca_pem),

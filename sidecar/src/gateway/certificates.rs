@@ -196,6 +196,9 @@ impl Loaded {
     fn load(&mut self, id: &str, input: Input, hosts: &[HostPattern], failures: &Failures) -> bool {
         let key = match &input {
             Input::Mesh(key) => Ok(Arc::clone(key)),
+            Input::Pem(pair) if pair.private_key_pem == lictor_api::types::acl::HIDDEN_SECRET => {
+                Err("the security rule plaintext-keys withholds its key: use TLS on each hop to the servers".to_owned())
+            }
             Input::Pem(pair) => {
                 pem_file::parse_key_pair(&pair.certificate_pem, &pair.private_key_pem).map(Arc::new)
             }

@@ -95,7 +95,7 @@ fn pod_config(server: &Server, folder: &Path, name: &str) -> Config {
         source: Source::Servers(Servers {
             state_file: None,
             registers_later: false,
-            key_directories: Vec::new(),
+            key_directories: Box::default(),
             addresses: vec![
                 format!("https://localhost:{}", server.address.port()).parse().unwrap(),
             ],

@@ -27,7 +27,7 @@ fn unix_socket_config(dir: &Path, server: SocketAddr, tls: Option<ServerTls>) ->
     let servers = Servers {
         state_file: None,
         registers_later: false,
-        key_directories: Vec::new(),
+        key_directories: Box::default(),
         addresses,
         tls,
         credential: Credential::Anonymous,

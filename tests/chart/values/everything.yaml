@@ -22,6 +22,7 @@ server:
   persistentVolumeClaimRetentionPolicy: {whenScaled: Delete}
   resources: {requests: {cpu: 1, memory: 1Gi}, limits: {memory: 2Gi}}
   limits: {requestLimits: {mode: enforcing, readRate: 1000, writeRate: 100}}
+  auditLogs: {enabled: true, sinks: [{name: file, path: /consul/data/audit.json, rotate_bytes: 25165824, rotate_max_files: 4}]}
   extraConfig: {limits: {quotas: {nodes: 7}}}
   extraVolumes: [{type: secret, name: certificates}, {type: configMap, name: services, load: true, items: [{key: a, path: a.json}]}]
   extraEnvironmentVars: {TZ: Asia/Tokyo}

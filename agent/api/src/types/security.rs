@@ -77,6 +77,8 @@ rules! {
         "remove that target, or let its owner create an allow intention from the forwarding service";
     GlobalSecrets = "global-secrets", Strict,
         "use a token that has 'acl:write' in the primary datacenter";
+    GossipKeys = "gossip-keys", Strict,
+        "use a token with 'keyring:write'";
     InlineKeys = "inline-keys", Strict,
         "use a token with 'mesh:write'";
     KeyFiles = "key-files", Strict,
@@ -132,6 +134,7 @@ pub struct SecurityReport {
     pub observed_seconds: u64,
     /// The servers whose settings and recent requests are missing.
     pub unanswered_servers: Vec<String>,
+    pub servers_without_audit_log: Vec<String>,
     /// Whether the report ended at a size limit or the time limit.
     pub is_truncated: bool,
 }

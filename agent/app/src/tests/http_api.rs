@@ -3,6 +3,7 @@
 pub(crate) mod access;
 mod acl;
 mod agent;
+mod audit;
 mod blocked;
 mod browser;
 mod catalog;

@@ -214,7 +214,8 @@ impl Settings {
         let variables = BTreeMap::from_iter(variables);
         let fields = serde_json::to_value(found);
         let fields = fields.map_err(|error| LoginError::Unverified(error.to_string()))?;
-        Ok(Verified { fields, variables })
+        let subject = claims.get("sub").and_then(scalar_to_string).unwrap_or_default();
+        Ok(Verified { subject, fields, variables })
     }
 }
 

@@ -192,6 +192,7 @@ impl Account {
         let fields = [("namespace", namespace), ("name", name), ("uid", uid)];
         let variables = fields.map(|(key, value)| (format!("serviceaccount.{key}"), value.clone()));
         let fields = json!({"serviceaccount": {"namespace": namespace, "name": name, "uid": uid}});
-        Verified { fields, variables: BTreeMap::from_iter(variables) }
+        let subject = format!("system:serviceaccount:{namespace}:{name}");
+        Verified { subject, fields, variables: BTreeMap::from_iter(variables) }
     }
 }

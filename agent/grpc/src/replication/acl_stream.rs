@@ -70,6 +70,7 @@ impl AclStream {
         }
         let holder = self.agent.acl.by_hash(&self.token);
         let holder = holder.map_err(|error| Status::permission_denied(error.to_string()))?;
+        self.agent.audit_caller(&holder);
         if !holder.may(&Access::Acl { write: self.with_tokens }) {
             let access = if self.with_tokens { "write" } else { "read" };
             return Err(Status::permission_denied(format!(

@@ -80,6 +80,7 @@ impl Replication {
         let state = current_state(&self.agent, &self.server, Consistency::Default).await?;
         let holder = self.agent.acl.by_hash(&secret_hash(token)?);
         let holder = holder.map_err(|error| Status::permission_denied(error.to_string()))?;
+        self.agent.audit_caller(&holder);
         if !holder.may(&Access::Acl { write: true }) {
             return Err(Status::permission_denied("the token lacks permission 'acl:write'"));
         }

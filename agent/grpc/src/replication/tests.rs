@@ -17,7 +17,11 @@ const REMOTE: &str = "192.0.2.1:8300";
 
 fn request<T>(address: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
-    request.extensions_mut().insert(Caller { address: address.parse().unwrap(), role: Role::Open });
+    request.extensions_mut().insert(Caller {
+        address: address.parse().unwrap(),
+        role: Role::Open,
+        is_plaintext: true,
+    });
     request
 }
 

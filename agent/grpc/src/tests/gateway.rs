@@ -310,7 +310,14 @@ async fn strict_profile_sends_no_inline_key_over_plaintext() {
     let tls = json!({"Certificates": [{"Kind": "inline-certificate", "Name": "shop"}]});
     let listeners = json!([{"Name": "https", "Port": 8443, "Protocol": "http", "TLS": tls}]);
     agent.store_entry(json!({"Kind": "api-gateway", "Name": "edge", "Listeners": listeners})).await;
-    assert!(final_status(&mut stream).await.message().contains("plaintext-keys"));
+    let sent = loop {
+        if let Some(it) =
+            next_message(&mut stream).await.gateway.and_then(|mut it| it.certificates.pop())
+        {
+            break String::from_utf8_lossy(&prost::Message::encode_to_vec(&it)).into_owned();
+        }
+    };
+    assert!(sent.contains("<hidden>") && !sent.contains("PRIVATE KEY"));
     let mut local = agent.watch_new("api-gateway", "edge", "edge").await.unwrap();
     assert_eq!(next_message(&mut local).await.gateway.unwrap().certificates.len(), 1);
     drop((stream, local, relay));

@@ -105,6 +105,41 @@ async fn stream_gets_only_the_key_of_a_service_that_its_token_may_write() {
 }
 
 #[tokio::test]
+async fn strict_profile_sends_no_envoy_key_over_plaintext() {
+    let agent = super::rights::start_strict_agent().await;
+    agent.register_web();
+    agent.store_service_token("web-token", "web", false).await;
+    let secrets = Subscription::new("web-sidecar-proxy", Kind::Secret, &["certificate"]);
+    let mut local = XdsStream::open(&agent, "web-token", secrets.clone()).await.unwrap();
+    assert!(local.next().await.unwrap()[0].contains("PRIVATE KEY"));
+    let mut request = Request::new(stream::iter([secrets]).chain(stream::pending()));
+    request.metadata_mut().insert(ACL_TOKEN, "web-token".parse().unwrap());
+    request.metadata_mut().insert(lictor_cluster::message::PLAINTEXT_HEADER, 1_u32.into());
+    let mut client = Client::new(agent.channel.clone());
+    client.ready().await.unwrap();
+    let codec = SmallBufferCodec::default();
+    let response = client.streaming(request, DELTA_PATH.parse().unwrap(), codec).await;
+    let mut responses: Streaming<XdsResponse> = response.unwrap().into_inner();
+    let refusal = async {
+        while agent.running.agent().violations.recent(false).is_empty() {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(Duration::from_secs(10), refusal).await.unwrap();
+    // The stream stays open until its token loses the permission.
+    agent.store_service_token("web-token", "db", true).await;
+    let end = loop {
+        match timeout(Duration::from_secs(10), responses.message()).await.unwrap() {
+            Ok(response) => assert!(response.unwrap().resources.is_empty()),
+            Err(status) => break status,
+        }
+    };
+    assert_eq!(end.code(), Code::PermissionDenied);
+    drop((local, client, responses));
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn first_request_must_name_a_registered_sidecar() {
     let agent = TestAgent::start().await;
     agent.register_web();

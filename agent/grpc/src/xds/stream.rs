@@ -7,7 +7,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::{StreamExt as _, future::BoxFuture, stream};
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use lictor_api::types::connect::LeafCert;
 use lictor_core::state::acl::StoredToken;
 use lictor_node::Agent;
@@ -32,6 +32,7 @@ use crate::{
 /// Maximum duration of one wait for the renewal of a certificate.
 const RENEWAL_WAIT: Duration = Duration::from_secs(3600);
 const SIGNING_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const WITHHELD_KEY_INTERVAL: Duration = Duration::from_secs(15);
 /// Maximum time that new intentions wait for the clusters of new JWT providers.
 const MAX_INTENTIONS_DELAY: Duration = Duration::from_secs(2);
 
@@ -155,6 +156,13 @@ impl EnvoyStream {
     fn set_certificate(&mut self, leaf: &LeafCert) -> Result<(), Status> {
         self.watch.authorize_certificate()?;
         let (agent, service) = (self.agent.clone(), self.service.clone());
+        if let Err(reason) = self.watch.check_connection() {
+            // The profile may change.
+            let retry = leaf_after(agent, service, self.watch.token()?, 0);
+            self.next_leaf = Box::pin(tokio::time::sleep(WITHHELD_KEY_INTERVAL).then(|()| retry));
+            self.translator.withhold_certificate(reason);
+            return self.publish();
+        }
         self.next_leaf =
             Box::pin(leaf_after(agent, service, self.watch.token()?, leaf.modify_index));
         self.reporter.set_certificate(leaf);

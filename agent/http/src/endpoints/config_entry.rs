@@ -28,7 +28,7 @@ use lictor_mesh::{gateway, inspection::Inspection, intention, security, validati
 use lictor_runtime::pool;
 use tokio::task;
 
-use super::{Context, HttpError, Request, Response, write_warning::with_warning};
+use super::{Context, HttpError, Request, Response, secrets, write_warning::with_warning};
 use crate::{RequestExt, ResponseExt};
 
 /// Maximum size of the text that [`parse`] accepts. It is small, because any caller may send one.
@@ -258,7 +258,9 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
             required_permission(kind, &entry.name().into(), false)
                 .is_none_or(|access| caller.may(&access))
         })?;
-        let entries = to_response_form(&cx, state, entries).await?;
+        let mut entries = to_response_form(&cx, state, entries).await?;
+        // Hide the keys first, because a filter could test their content.
+        hide_private_keys(&cx, &request, &mut entries);
         let entries = request.filtering(|| filter.apply(entries)).await?;
         return Ok(Response::json(&entries)?.with_meta(&meta).filtered(filtered));
     }
@@ -269,7 +271,9 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
         })
         .await?;
     authorize(&cx, kind, name, false)?;
-    let entry = to_response_form(&cx, state, Vec::from_iter(entry)).await?.pop();
+    let mut entries = to_response_form(&cx, state, Vec::from_iter(entry)).await?;
+    hide_private_keys(&cx, &request, &mut entries);
+    let entry = entries.pop();
     if kind == PROXY_DEFAULTS
         && request.has(BOOTSTRAP_PARAMETER)
         && cx.agent.store.snapshot().cluster.security.enforces(Rule::EnvoyBootstrap)
@@ -286,6 +290,15 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
         None => HttpError::NoEntry { kind: kind.into(), name: name.into() }.into_response(),
     };
     Ok(response.with_meta(&meta))
+}
+
+fn hide_private_keys(cx: &Context, request: &Request, entries: &mut [Arc<ConfigEntry>]) {
+    let has_keys = entries.iter().any(|entry| secrets::has_inline_key(entry));
+    if has_keys && secrets::check_inline_keys(cx, request).is_err() {
+        for entry in entries {
+            secrets::hide_inline_key(Arc::make_mut(entry));
+        }
+    }
 }
 
 /// Converts stored entries for a response. `state` is set if their kind has a status.

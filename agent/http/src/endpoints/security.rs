@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use lictor_api::{
     ServiceName,
-    types::security::{ALL_PARAMETER, SecurityReport},
+    types::security::{ALL_PARAMETER, SecurityReport, ServerProblem},
 };
 use lictor_cluster::federation;
 use lictor_core::acl::Access;
@@ -29,6 +29,10 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
         ..SecurityReport::default()
     };
     report.server_problems.extend(cx.agent.secondary().and_then(|it| it.holders_problem()));
+    report.server_problems.extend(cx.agent.audit_problems());
+    if !cx.agent.audit.is_enabled() {
+        report.servers_without_audit_log.push(cx.agent.config.load().node_name.clone());
+    }
     if lists_all {
         report.observed_seconds = cx.agent.violations.observed_time().as_secs();
         report.violations =
@@ -65,9 +69,17 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
 async fn add_other_servers(cx: &Context, request: Request, report: &mut SecurityReport) {
     let (others, unanswered) = ask_other_servers::<SecurityReport>(cx, request).await;
     report.unanswered_servers = unanswered;
+    let servers = others.len() + 1;
     for other in others {
+        report.servers_without_audit_log.extend(other.servers_without_audit_log);
         report.violations.extend(other.violations);
         report.observed_seconds = report.observed_seconds.min(other.observed_seconds);
         report.server_problems.extend(other.server_problems);
     }
+    let unaudited = &report.servers_without_audit_log;
+    report.server_problems.extend((1..servers).contains(&unaudited.len()).then(|| ServerProblem {
+        problem: format!("the audit log misses the requests to {}", unaudited.join(", ")),
+        fix: "give all servers the audit block, and restart them".to_owned(),
+        weakens_security: false,
+    }));
 }

@@ -32,6 +32,7 @@ use lictor_core::{
     state::{State, WatchSet},
 };
 use lictor_mesh::security;
+use lictor_telemetry::audit::{self, Event};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -39,7 +40,7 @@ use super::{
     Context, HttpError, Request, Response,
     catalog::{Renames, may_rename, names},
 };
-use crate::{RequestExt, ResponseExt, request::retain_visible};
+use crate::{RequestExt, ResponseExt, audit::note_denial, request::retain_visible};
 
 /// Maximum total size of all `get-tree` results in one transaction. Without a limit, one small
 /// transaction could list every key a hundred times. If that transaction also contained a write,
@@ -77,6 +78,7 @@ pub(super) async fn run(cx: Context, request: Request) -> Result<Response, HttpE
     let convert = |op| operation::convert(op, &datacenter).map_err(|error| error.to_string());
     let converted: Vec<Result<Operation, String>> = ops.into_iter().map(convert).collect();
     let (meta, state) = if converted.iter().flatten().all(Operation::is_read) {
+        audit::note(|it| it.event = Event::Request);
         // COMPAT: ignore `?index`, because a transaction is never a blocking query.
         let options = QueryOptions { index: 0, ..request.options()? };
         let (meta, state) = cx.server()?.query(&options, &WatchSet::default()).await?;
@@ -157,11 +159,11 @@ fn validate_and_authorize(
     for (op_index, converted) in (0..).zip(converted) {
         let checked = converted.and_then(|operation| {
             for access in access::required_permissions(state, &operation) {
-                caller.authorize(&access).map_err(|error| error.to_string())?;
+                caller.authorize(&access).map_err(note_denial)?;
             }
             names::check_operation(state, &operation).map_err(|error| error.to_string())?;
             let violations = security::check_operation(&mut preview, caller, &operation);
-            cx.agent.violations.enforce(caller, violations).map_err(|error| error.to_string())?;
+            cx.agent.violations.enforce(caller, violations).map_err(note_denial)?;
             if !reserve_response_bytes(state, &operation, &mut room) {
                 return Err(LIST_TOO_LONG.to_owned());
             }

@@ -12,12 +12,13 @@ use lictor_api::{
     types::kv::MAX_VALUE_BYTES,
 };
 use lictor_core::acl::Access;
+use lictor_telemetry::audit::{Event, note};
 use tokio::sync::SemaphorePermit;
 use tonic::{Status, codegen::Service, service::Routes};
 
 use super::{MAX_XDS_REQUEST_BYTES, Server, XDS_SERVICE};
 use crate::{
-    Context, HttpError, Peer, Request, Response,
+    Context, HttpError, Peer, Request, Response, audit,
     body::{self, Reservation, SizeLimits},
     connection::Body,
     routes::{Route, RouteMatch},
@@ -165,8 +166,16 @@ impl Server {
             return Ok(false);
         }
         let request = Request::new(head.clone(), Bytes::new(), peer)?;
-        Context::identify(&self.agent, &request).await?.authorize(&Access::Snapshot)?;
-        Ok(true)
+        let check = async {
+            let context = Context::identify(&self.agent, &request).await;
+            let result = context.and_then(|it| it.authorize(&Access::Snapshot));
+            if let Err(error) = &result {
+                note(|it| it.event = Event::Write);
+                audit::note_denial(error);
+            }
+            result.map(|()| true)
+        };
+        Box::pin(self.agent.audit.scope(audit::begin(&self.agent, &request), check)).await
     }
 }
 

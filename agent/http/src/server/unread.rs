@@ -29,7 +29,10 @@ use tokio::{
     time::sleep,
 };
 
-use super::{IDLE_TIMEOUT, RequestLogInfo, RequestPlan, Server};
+use super::{
+    IDLE_TIMEOUT, Server,
+    respond::{RequestLogInfo, RequestPlan},
+};
 use crate::{HttpError, connection::Body};
 
 /// Size above which an HTTP/2 response counts against the connection's memory budget. Such

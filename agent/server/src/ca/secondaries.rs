@@ -58,6 +58,8 @@ impl MeshCa {
                 .insert(0, roots::sign_intermediate(&ca, &key, now, now + ttl.min(time_left))?);
         }
         let until = unix_seconds(sign::pem_expiry(&chain_pem[0])?);
+        let der = roots::parse_pem_certificate(&chain_pem[0])?;
+        self.audit_certificate("intermediate", datacenter, &der, None);
         self.record_signed_intermediate(datacenter, &chain_pem[0]).await?;
         let (datacenter, root_id) = (datacenter.to_owned(), root.id.clone());
         tracing::info!(datacenter, root = root_id, "signed an intermediate certificate");

@@ -349,6 +349,7 @@ impl MeshCa {
             CertificateIdentity::Server { names },
             now,
         )?;
+        self.audit_certificate("server", &names.join(","), &issued.chain[0], None);
         let renewal = CertificateRenewalSchedule::for_certificate(&issued, now);
         Ok(ListenerCertificate { chain: issued.chain, key, root_id: issued.root_id, renewal })
     }

@@ -122,7 +122,10 @@ pub(super) async fn check_token(client: &Client, service: &str) -> anyhow::Resul
     let client = client.clone().with_timeout(SERVER_TIMEOUT);
     let path = format!("/v1/agent/connect/ca/leaf/{}", escape(service));
     match client.get(&path, &[]).await.and_then(|response| response.success()) {
-        Err(ClientError::Status { status: StatusCode::FORBIDDEN, body }) => {
+        // Envoy's gRPC connection can have TLS even if this one has none.
+        Err(ClientError::Status { status: StatusCode::FORBIDDEN, body })
+            if !body.contains(lictor_api::types::security::Rule::PlaintextKeys.name()) =>
+        {
             bail!("the token cannot run a sidecar for {service:?}: {body}")
         }
         // Envoy waits for unavailable servers by itself.

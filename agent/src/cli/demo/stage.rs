@@ -216,7 +216,7 @@ impl DemoMesh {
             source: SidecarSource::Servers(Servers {
                 state_file: None,
                 registers_later: false,
-                key_directories: Vec::new(),
+                key_directories: Box::default(),
                 addresses: vec![uri],
                 tls: None,
                 credential: Credential::Anonymous,

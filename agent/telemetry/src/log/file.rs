@@ -36,7 +36,8 @@ pub fn reopen() {
 }
 
 /// The active log file and its rotation state.
-pub(super) struct LogFile {
+pub(crate) struct LogFile {
+    mode: u32,
     names: LogFileNames,
     rotation: LogRotation,
     file: File,
@@ -53,8 +54,17 @@ impl LogFile {
     /// Opens or creates the file at `path` for appending. Does not remove old files, because
     /// another agent may be running.
     pub(super) fn open(path: &Path, rotation: LogRotation) -> io::Result<Self> {
-        let (file, written) = open_for_append(path)?;
+        Self::open_with_mode(path, rotation, FILE_MODE)
+    }
+
+    pub(crate) fn open_with_mode(
+        path: &Path,
+        rotation: LogRotation,
+        mode: u32,
+    ) -> io::Result<Self> {
+        let (file, written) = open_for_append(path, mode)?;
         Ok(Self {
+            mode,
             names: LogFileNames::new(path),
             rotation,
             file,
@@ -71,7 +81,7 @@ impl LogFile {
             return;
         }
         self.reopened = requested;
-        match open_for_append(&self.names.current) {
+        match open_for_append(&self.names.current, self.mode) {
             Ok(opened) => (self.file, self.written) = opened,
             Err(error) => self.warn(&error, "failed to reopen the log file"),
         }
@@ -91,8 +101,9 @@ impl LogFile {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 renamed => renamed,
             };
-        let rotated =
-            moved.and_then(|()| open_for_append(&self.names.current)).and_then(|opened| {
+        let rotated = moved
+            .and_then(|()| open_for_append(&self.names.current, self.mode))
+            .and_then(|opened| {
                 (self.file, self.written) = opened;
                 self.started = Instant::now();
                 self.remove_old_files()
@@ -134,7 +145,9 @@ impl Write for LogFile {
                 line_end.map_or(lines.len(), |at| room + at)
             }
         };
-        self.file.write_all(&lines[..end])?;
+        // A full disk must not leave a part of a line.
+        let length = self.file.metadata()?.len();
+        self.file.write_all(&lines[..end]).inspect_err(|_| drop(self.file.set_len(length)))?;
         self.written += end;
         Ok(end)
     }
@@ -194,8 +207,8 @@ fn unix_nanos(time: SystemTime) -> u128 {
 }
 
 /// Opens a file for appending and returns it with its size.
-fn open_for_append(path: &Path) -> io::Result<(File, usize)> {
-    let file = OpenOptions::new().append(true).create(true).mode(FILE_MODE).open(path)?;
+fn open_for_append(path: &Path, mode: u32) -> io::Result<(File, usize)> {
+    let file = OpenOptions::new().append(true).create(true).mode(mode).open(path)?;
     let length = file.metadata()?.len();
     Ok((file, usize::try_from(length).unwrap_or(usize::MAX)))
 }

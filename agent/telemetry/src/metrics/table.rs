@@ -100,6 +100,8 @@ metrics! {
     /// Whether the last attempt to replicate config entries and intentions succeeded. Leader of a
     /// waiting or following secondary only.
     gauge Flag "leader.replication.config-entries.status" => CONFIG_ENTRIES_STATUS [];
+    /// Audit records that a sink has lost. `reason` is `flood`, `queue_full` or `write_failed`.
+    counter Count "lictor.audit.dropped" => AUDIT_DROPPED ["reason"];
     /// Connections rejected at a connection limit. `listener` is `http` or `grpc`, and `limit` is
     /// `total` or `address`.
     counter Count "lictor.connections.rejected" => CONNECTIONS_REJECTED ["listener", "limit"];

@@ -34,7 +34,7 @@ pub(crate) fn config(server: SocketAddr, service: &str) -> Config {
         source: Source::Servers(Servers {
             state_file: None,
             registers_later: false,
-            key_directories: Vec::new(),
+            key_directories: Box::default(),
             addresses: vec![format!("http://{server}").parse().unwrap()],
             tls: None,
             credential: Credential::Anonymous,

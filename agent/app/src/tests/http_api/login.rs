@@ -10,12 +10,12 @@ use super::{
 };
 
 /// Generates an ES256 signing key.
-fn generate_signing_key() -> KeyPair {
+pub(super) fn generate_signing_key() -> KeyPair {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap()
 }
 
 /// Returns a JWT that contains `claims` and is signed with `key`.
-fn sign_jwt(key: &KeyPair, claims: &Value) -> String {
+pub(super) fn sign_jwt(key: &KeyPair, claims: &Value) -> String {
     let key = EncodingKey::from_ec_der(&key.serialize_der());
     encode(&Header::new(Algorithm::ES256), claims, &key).unwrap()
 }

@@ -2,6 +2,7 @@
 
 mod fixture;
 mod random_writes;
+mod secrets;
 
 use lictor_api::types::security::Profile;
 use lictor_config::runtime::Quotas;

@@ -21,6 +21,7 @@ use lictor_core::{
 };
 use lictor_runtime::pool;
 use lictor_server::acl_validation::parse_selector;
+use lictor_telemetry::audit::{self, ActorKind};
 
 use super::{
     Cause, propose_deletion, require_acls_enabled, store_acl_object, token, up_to_date_state,
@@ -42,7 +43,11 @@ pub(crate) async fn login(cx: Context, request: Request) -> Result<Response, Htt
     let method = method.ok_or(HttpError::NoAuthMethod(wanted.auth_method))?;
     let allowed = cx.agent.config.load().check_dialing.allow_addresses.clone();
     let credential = wanted.bearer_token.expose();
+    audit::note(|it| it.actor.auth_method = method.name.as_str().into());
     let verified = cx.agent.logins.verify(&method, credential, &allowed).await?;
+    audit::note(|it| {
+        (it.actor.kind, it.actor.subject) = (ActorKind::Login, verified.subject.as_str().into())
+    });
     let state = up_to_date_state(&cx).await?;
     let is_costly = (state.acl.binding_rules())
         .any(|rule| rule.auth_method == method.name && lictor_filter::is_costly(&rule.selector));

@@ -11,6 +11,7 @@ use lictor_api::{
 };
 use lictor_core::acl::Access;
 use lictor_local::{RegistrationError, Source};
+use lictor_telemetry::audit::{self, Action};
 use serde::Deserialize;
 
 use super::{alias_tokens, authorize_node, change, services::access};
@@ -48,6 +49,7 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
     } else {
         definition.id.clone()
     };
+    audit::note(|it| it.objects.push(Action::Set.on("check", id.as_str())));
     if let Some(old) = cx.agent.local.snapshot().check(&id) {
         authorize_owner(&cx, &old.check.service_id)?;
     }

@@ -14,6 +14,7 @@ use lictor_api::{
 use lictor_core::acl::Access;
 use lictor_local::{LocalState, RegistrationError, Source};
 use lictor_mesh::security::check_instance;
+use lictor_telemetry::audit::{self, Action, Object};
 use tokio::time::{Instant, timeout_at};
 
 use super::{alias_tokens, change, maintenance_reason};
@@ -65,6 +66,11 @@ pub(crate) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
 /// `PUT /v1/agent/service/register`: registers a service with its checks and sidecar.
 pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, HttpError> {
     let mut definition: ServiceDefinition = request.decode()?;
+    audit::note(|it| {
+        let (id, name) = (definition.id.as_str(), definition.name.as_str());
+        let instance = Action::Set.on("instance", if id.is_empty() { name } else { id });
+        it.objects.push(Object { new: name.into(), ..instance });
+    });
     // The token that registers the service is also used to sync it to the catalog.
     if let Some(token) = request.token().filter(|token| !token.is_empty()) {
         definition.token = token.into();

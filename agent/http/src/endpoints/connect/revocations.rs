@@ -4,6 +4,7 @@ use lictor_api::types::{revocation::TokenProxies, security::Rule};
 use lictor_core::acl::Access;
 use lictor_runtime::pool;
 use lictor_server::ca::revocation;
+use lictor_telemetry::audit::{self, Action};
 
 use super::super::other_servers::{OWN_PARAMETER, ask_other_servers};
 use crate::{Context, HttpError, Request, RequestExt, Response, ResponseExt};
@@ -21,7 +22,13 @@ pub(crate) async fn revoke(cx: Context, request: Request) -> Result<Response, Ht
     cx.authorize(&Access::Operator { write: true })?;
     let (authority, _) = super::initialized_ca(&cx).await?;
     let (wanted, state) = (request.decode()?, cx.current().await?);
-    Response::json(&authority.revoke(&state, &wanted).await?)
+    let revoked = authority.revoke(&state, &wanted).await?;
+    // Before this check, the accessor ID may be a secret.
+    audit::note(|it| {
+        let name = [&*wanted.accessor_id, &wanted.serial_number, &wanted.intermediates_of].concat();
+        it.objects.push(Action::Set.on("revocation", &name));
+    });
+    Response::json(&revoked)
 }
 
 /// `GET /v1/internal/token-proxies/:accessor`.

@@ -151,6 +151,11 @@ pub(super) fn check_inline_certificate(entry: &InlineCertificate) -> Checked {
         entry.private_key.starts_with('/') && entry.certificate.starts_with('/'),
         "failed to parse private key PEM: for paths, use the kind file-system-certificate",
     )?;
+    reject_if(
+        entry.private_key == crate::types::acl::HIDDEN_SECRET,
+        "failed to parse private key PEM: PrivateKey is \"<hidden>\"; set it to the key, or read \
+         the entry again over TLS with 'mesh:write'",
+    )?;
     let is_key = entry.private_key.contains("PRIVATE KEY-----");
     reject_if(!is_key, "failed to parse private key PEM")?;
     let is_certificate = entry.certificate.contains("-----BEGIN CERTIFICATE-----");
