@@ -22,7 +22,8 @@ const SPAWN_APIS: [&str; 8] = [
 ];
 /// Modules that may start a task or thread without `Tasks`. Each entry has the crate, the module
 /// and the reason.
-const EXEMPT_MODULES: [(&str, &str, &str); 8] = [
+const EXEMPT_MODULES: [(&str, &str, &str); 9] = [
+    ("agent/telemetry/src", "audit/sink", "its output may block indefinitely; doctor reports that"),
     ("agent/consensus/src", "log_store/open", "the thread reports its own failure and is joined"),
     ("agent/node/src", "lib", "tracks in-flight calls, which run in other tasks"),
     ("agent/node/src", "gauges", "writes to stderr, which may block indefinitely"),

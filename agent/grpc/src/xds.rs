@@ -21,6 +21,7 @@ use lictor_api::{
 };
 use lictor_http::server::{MAX_XDS_REQUEST_BYTES, XDS_SERVICE};
 use lictor_node::Agent;
+use lictor_telemetry::audit;
 use lictor_xds::{Greeting, Node};
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
@@ -155,7 +156,7 @@ impl XdsServer {
         let opening = Opening::read(body).await?;
         let (requester, target) = match self.authorize(&head, requester, &opening.node.id).await {
             Err(refusal) if is_withdrawal(&refusal) => {
-                lictor_telemetry::audit::note(|it| it.deny(refusal.message()));
+                audit::note(|it| it.deny(refusal.message()));
                 return withdrawn::serve(self, head, opening, refusal, slot).map(stream_response);
             }
             result => result?,
@@ -171,6 +172,9 @@ impl XdsServer {
         let policy = crate::relay::client_policy(head.metadata());
         let mut watch = Watch::new(&self.agent, requester, target, capabilities(), policy, slot)?;
         watch.is_plaintext = crate::watch::is_plaintext(&head);
+        if let Err(refusal) = watch.check_connection() {
+            audit::note(|it| it.deny(&refusal));
+        }
         let opening = match &self.reports {
             Some(reports) => reports.attach(&head, opening),
             None => opening,

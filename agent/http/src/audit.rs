@@ -7,7 +7,10 @@ use std::fmt::Display;
 use bytes::Bytes;
 use http::{Method, StatusCode, request::Parts};
 use lictor_api::types::{acl::HIDDEN_SECRET, config_entry::INLINE_CERTIFICATE};
-use lictor_cluster::message::{Peer, Request, Response};
+use lictor_cluster::{
+    acl::tokens::Purpose,
+    message::{Peer, Request, Response},
+};
 use lictor_consensus::Committed;
 use lictor_core::fsm::{self, Command};
 use lictor_node::Agent;
@@ -29,8 +32,9 @@ const PARAMETERS: [&str; 13] = [
     "source",
     "wan",
 ];
-/// Users sometimes put a token's secret into these paths, in place of its accessor ID.
-const TOKEN_PATHS: [&str; 2] = ["/v1/acl/token/", "/v1/internal/token-proxies/"];
+/// Users sometimes put a token's secret into these paths, in place of its accessor ID or purpose.
+const TOKEN_PATHS: [&str; 3] =
+    ["/v1/acl/token/", "/v1/agent/token/", "/v1/internal/token-proxies/"];
 /// Some of these handlers write without [`note_commit`], so a server error may follow a change.
 const DIRECT_WRITE_PATHS: [&str; 3] = ["/v1/connect/ca/", "/v1/operator/", "/v1/snapshot"];
 
@@ -41,16 +45,15 @@ pub(crate) fn begin(agent: &Agent, request: &Request) -> Record {
             (request.agent().unwrap_or_default().into(), request.client());
     }
     let mut operation = [request.method().as_str(), " ", request.path()].concat();
-    let is_public = |tail: &str| {
-        let accessor = tail.strip_suffix("/clone").unwrap_or(tail);
-        matches!(tail, "" | "self") || agent.store.snapshot().acl.token(accessor).is_some()
-    };
-    if let Some(tail) = TOKEN_PATHS
-        .iter()
-        .find_map(|it| request.path().strip_prefix(it))
-        .filter(|it| !is_public(it))
-    {
-        operation.replace_range(operation.len() - tail.len().., HIDDEN_SECRET);
+    if let Some(tail) = TOKEN_PATHS.iter().find_map(|it| request.path().strip_prefix(it)) {
+        let (name, start) =
+            (tail.strip_suffix("/clone").unwrap_or(tail), operation.len() - tail.len());
+        let is_public = matches!(name, "" | "self")
+            || Purpose::from_name(name).is_some()
+            || agent.store.snapshot().acl.token(name).is_some();
+        if !is_public {
+            operation.replace_range(start..start + name.len(), HIDDEN_SECRET);
+        }
     }
     for (at, (name, value)) in request.query().filter(|it| PARAMETERS.contains(&it.0)).enumerate() {
         operation.extend([if at == 0 { "?" } else { "&" }, name, "=", value]);

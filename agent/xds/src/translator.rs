@@ -73,7 +73,8 @@ impl Translator {
         if self.connection_ticket.is_none() && revoked.depends_on_reports() {
             self.inbound.report_ignored(
                 "Envoy cannot report its connections, so those of revoked callers may stay open: \
-                 upgrade its agent, and start it with lictor connect envoy"
+                 it needs a current agent, and a bootstrap file whose xDS cluster is named \
+                 local_agent and has no authority"
                     .to_owned(),
             );
             if self.settings.is_some() {

@@ -642,6 +642,16 @@ data:
         "http": "127.0.0.1 unix:///data/http.sock",
         "https": "::"
       },
+      "audit": {
+        "enabled": true,
+        "sink": {
+          "file": {
+            "path": "/data/audit.json",
+            "rotate_bytes": 25165824,
+            "rotate_max_files": 4
+          }
+        }
+      },
       "auto_encrypt": {
         "allow_tls": true
       },
@@ -1957,7 +1967,7 @@ spec:
         team: "platform"
         tier: "1"
       annotations:
-        lictor.dev/config-checksum: cf7ab5b402ebc8e416a0841ea8933eae06377f69f4300cd3f868d863c5ecc133
+        lictor.dev/config-checksum: 99d65a526e43e6ab97bfe2eb7151fb3f3504de4b68790a4a301e662d17842eda
         lictor.dev/leaves-on-scale-down: "true"
         consul.hashicorp.com/connect-inject: "false"
         example.com/a: b

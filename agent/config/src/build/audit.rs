@@ -1,6 +1,10 @@
 //! Builds the sinks of the audit log from the `audit` block.
 
-use std::{collections::BTreeSet, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeSet,
+    path::{PathBuf, absolute},
+    time::Duration,
+};
 
 use super::{
     ConfigError,
@@ -34,12 +38,14 @@ fn sinks(source: &Source) -> Result<Vec<AuditSink>, ConfigError> {
         let problem = format!("has {} sinks: use at most {MAX_SINKS}", given.len());
         return Err(ConfigError::invalid("audit.sink", problem));
     }
-    let mut paths = BTreeSet::from_iter(source.log_file.iter().map(|it| Some(PathBuf::from(it))));
+    let mut paths = BTreeSet::from_iter(
+        source.log_file.iter().filter(|it| !it.is_empty()).map(|it| absolute(it).ok()),
+    );
     let checked = |(name, given): (&String, &AuditSinkSource)| {
         let invalid =
             |(key, problem)| ConfigError::invalid(&format!("audit.sink.{name}.{key}"), problem);
         let sink = sink(name, given).map_err(invalid)?;
-        match paths.insert(sink.path.clone()) {
+        match paths.insert(absolute(&given.path).ok()) {
             true => Ok(sink),
             false => Err(invalid((
                 "path",
@@ -95,7 +101,7 @@ mod tests {
             ("delivery_guarantee", "enforced"),
             ("mode", "0400"),
             ("path", "logs/"),
-            ("path", "first.json"),
+            ("path", "./first.json"),
         ] {
             let mut sinks = json!({"a": {"path": "first.json"}, "b": {"path": "second.json"}});
             sinks["b"][key] = value.into();

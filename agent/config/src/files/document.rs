@@ -61,15 +61,39 @@ fn name(item: &Item) -> &str {
 
 /// Turns labels into nested blocks and merges items that have the same key.
 fn normalize(body: Body) -> Body {
-    let mut items: Vec<Item> = Vec::with_capacity(body.items.len());
-    let mut places: HashMap<String, usize> = HashMap::new();
-    for Item { mut keys, value, position } in body.items {
+    let mut body = merge_items(body.items.into_iter().map(|Item { mut keys, value, position }| {
         let mut value = normalize_value(value);
         while keys.len() > 1 {
             let keys = keys.split_off(keys.len() - 1);
             value = HclValue::Object(Body { items: vec![Item { keys, value, position }] });
         }
-        let item = Item { keys, value, position };
+        Item { keys, value, position }
+    }));
+    for item in body.items.iter_mut().filter(|it| name(it) == "audit") {
+        if let HclValue::Object(audit) = &mut item.value {
+            audit.items.iter_mut().for_each(|it| join_labelled_blocks(&mut it.value));
+        }
+    }
+    body
+}
+
+/// The blocks `sink "a" {}` and `sink "b" {}` form one map, not a list.
+fn join_labelled_blocks(value: &mut HclValue) {
+    if let HclValue::List(blocks) = value
+        && blocks.iter().all(|it| matches!(it, HclValue::Object(_)))
+    {
+        let items = mem::take(blocks).into_iter().flat_map(|it| match it {
+            HclValue::Object(block) => block.items,
+            _ => Vec::new(),
+        });
+        *value = HclValue::Object(merge_items(items));
+    }
+}
+
+fn merge_items(all: impl Iterator<Item = Item>) -> Body {
+    let mut items: Vec<Item> = Vec::with_capacity(all.size_hint().0);
+    let mut places: HashMap<String, usize> = HashMap::new();
+    for item in all {
         match places.entry(name(&item).to_owned()) {
             Entry::Occupied(place) => merge_repeated(&mut items[*place.get()].value, item.value),
             Entry::Vacant(place) => {
@@ -147,6 +171,17 @@ mod tests {
 
     fn to_json(text: &str) -> Value {
         Document::parse(text).unwrap().to_json()
+    }
+
+    #[test]
+    fn audit_sinks_form_one_map() {
+        let document =
+            Document::parse(r#"audit { sink "a" { path = "x" } sink "b" { path = "y" } }"#)
+                .unwrap();
+        assert_eq!(
+            document.to_json()["audit"]["sink"],
+            serde_json::json!({"a": {"path": "x"}, "b": {"path": "y"}})
+        );
     }
 
     #[test]

@@ -121,8 +121,14 @@ async fn strict_profile_sends_no_envoy_key_over_plaintext() {
     let response = client.streaming(request, DELTA_PATH.parse().unwrap(), codec).await;
     let mut responses: Streaming<XdsResponse> = response.unwrap().into_inner();
     let refusal = async {
-        while agent.running.agent().violations.recent(false).is_empty() {
-            tokio::task::yield_now().await;
+        let server = agent.running.agent().server().unwrap();
+        while !format!(
+            "{:?}",
+            server.sidecar_report("agent-one", "web-sidecar-proxy").map(|it| it.status)
+        )
+        .contains("plaintext-keys")
+        {
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     timeout(Duration::from_secs(10), refusal).await.unwrap();

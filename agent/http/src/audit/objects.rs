@@ -37,8 +37,8 @@ pub(super) fn of(command: &Command, state: impl FnOnce() -> Arc<State>) -> Vec<O
         Command::Deregister(it) => {
             match (it.node.as_str(), it.service_id.as_str(), it.check_id.as_str()) {
                 (node, "", "") => vec![Delete.on("node", node)],
-                (node, "", id) => vec![Set.on("node", node), Delete.on("check", id)],
-                (node, id, _) => vec![Set.on("node", node), Delete.on("instance", id)],
+                (node, "", id) => vec![Delete.on("check", &format!("{node}/{id}"))],
+                (node, id, _) => vec![Delete.on("instance", &format!("{node}/{id}"))],
             }
         }
         Command::ConfigEntry(command) => of_entry(command, &state()),

@@ -36,7 +36,6 @@ struct KeyringResponse {
 /// `GET /v1/operator/keyring`. `?local-only` lists only this agent's keys.
 pub(super) async fn list(cx: Context, request: Request) -> Result<Response, HttpError> {
     let relays = authorize_and_parse_relay_factor(&cx, &request, false)?;
-    secrets::check_gossip_keys(&cx)?;
     let local = request.param("local-only").is_some_and(|only| matches!(only, "" | "true" | "1"));
     let datacenter = cx.agent.config.load().datacenter.clone();
     let mut rows = Vec::new();
@@ -95,6 +94,7 @@ fn authorize_and_parse_relay_factor(
     write: bool,
 ) -> Result<u8, HttpError> {
     cx.authorize(&Access::Keyring { write })?;
+    secrets::check_gossip_keys(cx)?;
     if cx.agent.pools.lan.is_none() {
         return Err(HttpError::NoGossip);
     }

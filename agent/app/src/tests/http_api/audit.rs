@@ -151,8 +151,12 @@ async fn record_names_the_actor_and_the_result_but_no_secret() {
         let record = audited.send(token, request, body).await;
         assert_eq!(json!([record["event"], record["result"]]), expected, "{request}");
     }
-    for request in ["GET /v1/acl/token/ID", "PUT /v1/acl/token/ID/clone", "DELETE /v1/acl/token/ID"]
-    {
+    for request in [
+        "GET /v1/acl/token/ID",
+        "PUT /v1/acl/token/ID/clone",
+        "DELETE /v1/acl/token/ID",
+        "PUT /v1/agent/token/ID",
+    ] {
         audited.send(ROOT, &request.replace("ID", SECRET), json!({})).await;
     }
 
@@ -223,12 +227,14 @@ async fn both_agents_record_a_forwarded_write() {
     let (mut server, mut client) = (AuditFile::new(), AuditFile::new());
     let pair =
         ServerClientPair::start_with(|it| server.configure(it), |it| client.configure(it)).await;
-    api(&pair.client)
-        .request_local(None, http::Method::PUT, "/v1/kv/a".into(), "canary".into())
-        .await
-        .unwrap();
+    let put = async || {
+        api(&pair.client)
+            .request_local(None, http::Method::PUT, "/v1/kv/a".into(), "canary".into())
+            .await
+    };
+    pair.until(async || put().await.unwrap().status == 200).await;
     let [server, client] = [server.take(&pair.server), client.take(&pair.client)]
-        .map(|all| all.into_iter().find(|it| it["operation"] == "PUT /v1/kv/a").unwrap());
+        .map(|all| all.into_iter().rfind(|it| it["operation"] == "PUT /v1/kv/a").unwrap());
     assert_eq!(
         server["source"],
         json!({"address": "127.0.0.1", "agent": "client-one", "client": "127.0.0.1"})

@@ -139,13 +139,13 @@ fn push_holder_samples(script: &mut SampleCommandList) {
             holder(2, json!("Pod"), Some("ended")),
             holder(3, json!({"Certificate": {"serial": "03"}}), Some("manual")),
             holder(4, json!({"Intermediate": {"datacenter": "dc2", "subject_der": [48, 0]}}), None),
-            {
-                "id": 5, "kind": {"Token": {"accessor": "global", "fingerprint": 8}}, "services": [],
-                "until": 900, "cause": "deleted", "version": 0,
-                "global": {"create_time": "1970-01-01T00:00:01Z", "deleted_at": 700},
-            },
         ]}),
         json!({"DeleteTokens": {"deletion": {"DeleteTokens": ["third"]}, "cause": "deleted", "now": 800}}),
+        json!({"Merge": [{
+            "id": 5, "kind": {"Token": {"accessor": "global", "fingerprint": 8}}, "services": [],
+            "until": 900, "cause": "deleted", "version": 0,
+            "global": {"create_time": "1970-01-01T00:00:01Z", "deleted_at": 700},
+        }]}),
     ];
     script.commands.extend(commands.map(|it| Command::Holder(serde_json::from_value(it).unwrap())));
 }
