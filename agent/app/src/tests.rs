@@ -335,9 +335,13 @@ async fn data_directory_is_private_to_owner() {
     for directory in ["services", "checks"] {
         assert!(files.iter().any(|path| path.parent() == Some(&dir.join(directory))));
     }
-    let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode();
     for path in files.iter().chain([&dir]) {
-        assert_eq!(mode(path) & 0o077, 0, "{}: {:o}", path.display(), mode(path));
+        let mode = match fs::metadata(path) {
+            // A snapshot that is still being written renames its file and removes older ones.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            found => found.unwrap().permissions().mode(),
+        };
+        assert_eq!(mode & 0o077, 0, "{}: {mode:o}", path.display());
     }
 }
 
