@@ -132,6 +132,19 @@ pub fn open_application_ports(pod: &Pod) -> BTreeSet<u16> {
     open
 }
 
+/// Returns the ports that bypass the sidecar, and the metrics ports. A transparent caller with an
+/// intention reaches these through the sidecar too.
+pub fn auxiliary_ports(pod: &Pod) -> BTreeSet<u16> {
+    let mut ports = ports_bypassing_sidecar(pod);
+    ports.extend(parse_ports(pod.annotations().get(PORT_ANNOTATION).map(String::as_str)));
+    let declared = pod::sidecar(pod).into_iter().flat_map(|it| it.ports.iter().flatten());
+    ports.extend(declared.filter_map(|it| u16::try_from(it.container_port).ok()));
+    for port in pod::public_ports(pod) {
+        ports.remove(&port);
+    }
+    ports
+}
+
 /// Returns all ports that bypass the sidecar, according to the pod's redirection rules.
 fn ports_bypassing_sidecar(pod: &Pod) -> BTreeSet<u16> {
     let for_plugin = pod.annotations().get(RULES_ANNOTATION);

@@ -12,6 +12,7 @@ use lictor_api::types::{
     gateway::GatewayReport,
     gateway_api::{RecordChanges, RecordDigest},
     kubernetes::{RouteChanges, ServiceRoute},
+    security::SecuritySettings,
     txn::{TxnError, TxnOp},
 };
 
@@ -151,6 +152,11 @@ pub trait Servers: Send + Sync + 'static {
 
     /// Reads the registered gateways, with the targets that deny them.
     fn gateway_report(&self) -> impl Future<Output = Result<GatewayReport, ServersError>> + Send;
+
+    /// Reads the security profile and its exceptions.
+    fn security_settings(
+        &self,
+    ) -> impl Future<Output = Result<SecuritySettings, ServersError>> + Send;
 
     /// Updates and removes Gateway API records atomically.
     fn change_gateway_records(

@@ -6,10 +6,9 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
 use lictor_api::types::kubernetes::PodSettings;
 
-use crate::{annotations, contract::SERVICE_PORT, pod};
+use crate::{annotations, contract::SERVICE_PORT, exposure::auxiliary_ports, pod};
 
-/// Maximum length of [`PodSettings::service_ports`]. For ports beyond this limit, the sidecar
-/// connects to the application only at the pod's IP address.
+/// Maximum length of a port list in [`PodSettings`]. Further ports count as undeclared.
 const MAX_SERVICE_PORTS: usize = 1000;
 
 /// Returns the [`PodSettings`] to store with one of a pod's proxies. The proxy belongs to the
@@ -31,12 +30,16 @@ pub(super) fn pod_settings(
     } else {
         own_port.into_iter().collect()
     };
+    let mut own_ports = annotated_ports(pod);
+    own_ports.extend(pod::ports(pod).map(|(_, port)| port).chain(own_port));
     PodSettings {
         transparent: pod::is_transparent(pod),
         second_address: pod::second_address(pod),
         node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()).unwrap_or_default(),
         zone: zone.to_owned(),
         service_ports: ports.difference(&foreign_ports).copied().take(MAX_SERVICE_PORTS).collect(),
+        own_ports: own_ports.difference(&foreign_ports).copied().take(MAX_SERVICE_PORTS).collect(),
+        auxiliary_ports: auxiliary_ports(pod).into_iter().take(MAX_SERVICE_PORTS).collect(),
         foreign_ports: foreign_ports.into_iter().collect(),
     }
 }
@@ -47,7 +50,10 @@ pub(super) fn pod_settings(
 fn annotated_and_target_ports(pod: &Pod, services: &[&Service]) -> BTreeSet<u16> {
     let selecting = services.iter().filter(|service| pod::matches_selector(service, pod));
     let targeted = selecting.flat_map(|service| pod::target_ports(pod, service));
+    targeted.chain(annotated_ports(pod)).collect()
+}
+
+fn annotated_ports(pod: &Pod) -> BTreeSet<u16> {
     let annotated = annotations::list(pod.annotations(), SERVICE_PORT).into_iter();
-    let annotated = annotated.take(pod::MAX_PORTS).filter_map(|port| pod::resolve_port(pod, port));
-    targeted.chain(annotated).collect()
+    annotated.take(pod::MAX_PORTS).filter_map(|port| pod::resolve_port(pod, port)).collect()
 }

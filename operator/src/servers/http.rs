@@ -32,6 +32,7 @@ use lictor_api::{
         health::HealthCheck,
         kubernetes::{RouteChanges, ServiceRoute},
         rebuild::{NameOwners, POSITION_PARAMETER, REBUILD_PATH, RebuildStatus},
+        security::{SECURITY_PATH, SETTINGS_QUERY, SecurityReport, SecuritySettings},
         security_records::{SECURITY_RECORDS_PATH, SecurityRecords},
         txn::{TxnError, TxnOp},
     },
@@ -375,6 +376,11 @@ impl Servers for HttpServers {
 
     async fn gateway_report(&self) -> Result<GatewayReport, ServersError> {
         self.get(GATEWAYS_PATH, &[]).await
+    }
+
+    async fn security_settings(&self) -> Result<SecuritySettings, ServersError> {
+        let report: SecurityReport = self.get(SECURITY_PATH, SETTINGS_QUERY).await?;
+        Ok(report.settings)
     }
 
     async fn change_gateway_records(&self, changes: &RecordChanges) -> Result<(), ServersError> {

@@ -18,6 +18,7 @@ use lictor_api::{
         gateway_api::{Record, RecordKey, RecordUpdate},
         health::HealthCheck,
         kubernetes::RouteName,
+        security::SecuritySettings,
         txn::{CheckTxnOp, NodeTxnOp, ServiceTxnOp},
     },
 };
@@ -369,6 +370,10 @@ impl Servers for MemoryServers {
 
     async fn gateway_report(&self) -> Result<GatewayReport, ServersError> {
         Ok(GatewayReport::default())
+    }
+
+    async fn security_settings(&self) -> Result<SecuritySettings, ServersError> {
+        Ok(SecuritySettings::default())
     }
 
     async fn change_gateway_records(&self, changes: &RecordChanges) -> Result<(), ServersError> {

@@ -9,14 +9,14 @@
 mod pools;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{Arc, Mutex, Once, PoisonError},
     time::{Duration, Instant},
 };
 
-use lictor_api::{error::chain, mesh::v1};
+use lictor_api::{error::chain, mesh::v1, types::security::Rule};
 use lictor_l7::pool::HttpPool;
 use tokio::{net::TcpStream, time::timeout};
 
@@ -46,6 +46,7 @@ const IPV6_POD_SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 6);
 /// Maximum number of ports with a circuit breaker. Clients choose the ports, so the number needs a
 /// limit.
 const MAX_CIRCUIT_BREAKERS: usize = 256;
+const MAX_LOGGED_PORTS: usize = 64;
 
 /// The local application of one proxy.
 #[derive(Debug)]
@@ -56,6 +57,7 @@ pub(super) struct Application {
     fixed: Option<SocketAddr>,
     /// A circuit breaker for each port, so that one unresponsive port does not block the others.
     breakers: Mutex<BTreeMap<u16, AppCircuitBreaker>>,
+    logged_undeclared_ports: Mutex<BTreeSet<u16>>,
     pools: Pools,
     pub(super) hides_callers: bool,
     caller_dialer: CallerDialer,
@@ -91,6 +93,7 @@ impl Application {
             state,
             fixed,
             breakers: Mutex::default(),
+            logged_undeclared_ports: Mutex::default(),
             pools: Pools::default(),
             hides_callers: false,
             caller_dialer: CallerDialer::default(),
@@ -146,7 +149,24 @@ impl Application {
         if proxy.pod.is_some() {
             self.refuse_upstream_port(plan.port)?;
         }
-        self.dial(&plan, &proxy, caller).await
+        let connected = self.dial(&plan, &proxy, caller).await?;
+        self.log_undeclared_port(&proxy, plan.port);
+        Ok(connected)
+    }
+
+    /// The servers do not see target ports, so only this log shows what the strict profile refuses.
+    fn log_undeclared_port(&self, proxy: &v1::Proxy, port: u16) {
+        let declared = proxy.pod.as_ref().and_then(|pod| pod.declared_ports.as_ref());
+        if port == self.default_port(proxy)
+            || declared.is_none_or(|it| it.ports.contains(&port.into()))
+        {
+            return;
+        }
+        let mut logged =
+            self.logged_undeclared_ports.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.len() < MAX_LOGGED_PORTS && logged.insert(port) {
+            tracing::info!(port, "the security rule declared-ports would refuse this port");
+        }
     }
 
     /// Connects to the address and port that a client without mTLS has dialed.
@@ -209,7 +229,8 @@ impl Application {
             Err(_) => breaker.record_timeout(began, Instant::now()),
         });
         let dialed = dialed.map_err(|_| failed(&format!("no response within {limit:?}")))?;
-        let (stream, address) = dialed.map_err(|error| failed(&chain(&error)))?;
+        let (stream, address) =
+            dialed.map_err(|error| failed(&describe_dial_error(&error, proxy, plan.port)))?;
         prepare(&stream).map_err(|error| failed(&chain(&error)))?;
         // With zero linger, dropping the socket after an error sends a reset instead of a clean
         // close. The call fails only on a closed socket.
@@ -323,6 +344,11 @@ fn build_dial_plan(
         if pod.default_port_only || pod.foreign_ports.contains(&port.into()) {
             return Err(port_refused_outcome(port, "it belongs to another service of this pod"));
         }
+        let enforced = pod.declared_ports.as_ref().filter(|it| it.enforced);
+        if enforced.is_some_and(|it| !it.ports.contains(&port.into())) {
+            let reason = cite_rule("the pod does not declare it", Rule::DeclaredPorts);
+            return Err(port_refused_outcome(port, &reason));
+        }
         let second = pod.service_ports.contains(&port.into()).then(|| loopback(address));
         return Ok(DialPlan { port, first: Address::Pod(address), second });
     }
@@ -330,11 +356,26 @@ fn build_dial_plan(
         return Err(Outcome::because(Class::NotReady, "the application's port is not known"));
     }
     let (first, second) = match pod.filter(|_| host == LOOPBACK) {
+        Some((pod, address)) if pod.pod_ip_only_ports.contains(&port.into()) => {
+            (Address::Pod(address), None)
+        }
         Some((pod, address)) if pod.transparent => (Address::Pod(address), Some(loopback(address))),
         Some((_, address)) => (Address::Loopback { source: None }, Some(Address::Pod(address))),
         None => (Address::Configured(host), None),
     };
     Ok(DialPlan { port, first, second })
+}
+
+fn describe_dial_error(error: &DialError, proxy: &v1::Proxy, port: u16) -> String {
+    let reason = chain(error);
+    if proxy.pod.as_ref().is_some_and(|pod| pod.pod_ip_only_ports.contains(&port.into())) {
+        return cite_rule(&format!("{reason}; {LOOPBACK} was not tried"), Rule::LoopbackPorts);
+    }
+    reason
+}
+
+fn cite_rule(problem: &str, rule: Rule) -> String {
+    format!("{problem} (security rule {}): {}", rule.name(), rule.fix())
 }
 
 fn port_refused_outcome(port: u16, reason: &str) -> Outcome {
@@ -394,6 +435,31 @@ mod tests {
         let proxy = pod_proxy(|pod| pod.transparent = false);
         assert_eq!(describe_dial_attempts(&proxy, Some(8080)), "127.0.0.1:8080, 10.0.0.1:8080");
         assert_eq!(describe_dial_attempts(&proxy, Some(6060)), "10.0.0.1:6060");
+    }
+
+    #[test]
+    fn undeclared_port_is_refused_if_the_rule_is_enforced() {
+        for enforced in [false, true] {
+            let declared = v1::DeclaredPorts { ports: vec![6061, 9090], enforced };
+            let proxy = pod_proxy(|pod| pod.declared_ports = Some(declared));
+            assert_eq!(describe_dial_attempts(&proxy, Some(6060)) == "refused", enforced);
+            assert_eq!(describe_dial_attempts(&proxy, Some(6061)), "10.0.0.1:6061");
+            assert_eq!(describe_dial_attempts(&proxy, Some(9090)), "refused");
+            assert_ne!(describe_dial_attempts(&proxy, None), "refused");
+        }
+    }
+
+    #[test]
+    fn default_port_from_a_service_skips_loopback() {
+        for transparent in [false, true] {
+            let proxy = pod_proxy(|pod| {
+                pod.transparent = transparent;
+                pod.pod_ip_only_ports = vec![8080];
+            });
+            assert_eq!(describe_dial_attempts(&proxy, None), "10.0.0.1:8080");
+            let error = DialError::from(io::Error::from(io::ErrorKind::ConnectionRefused));
+            assert!(describe_dial_error(&error, &proxy, 8080).contains("loopback-ports"));
+        }
     }
 
     #[test]

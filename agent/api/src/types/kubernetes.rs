@@ -167,6 +167,13 @@ pub struct PodSettings {
     /// not forward connections to them.
     #[serde(skip_serializing_if = "is_default")]
     pub foreign_ports: Vec<u16>,
+    /// The application's container ports and the ports in `connect-service-port`, sorted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub own_ports: Vec<u16>,
+    /// The ports that bypass the sidecar, and the metrics ports, sorted. They count as declared, but
+    /// expose no listener on 127.0.0.1.
+    #[serde(skip_serializing_if = "is_default")]
+    pub auxiliary_ports: Vec<u16>,
 }
 
 /// The protocol of an application port. If Services disagree about a port, the first variant wins,
@@ -265,6 +272,18 @@ impl PodSettings {
     pub fn of(proxy: &NodeService) -> Option<Self> {
         let value = proxy.proxy.config.get(POD_SETTINGS_KEY)?;
         proxy.meta.contains_key(META_POD_UID).then(|| Self::deserialize(value).ok())?
+    }
+
+    /// Returns the ports that the rule `declared-ports` allows besides the default port.
+    pub fn declared_ports(&self) -> BTreeSet<u16> {
+        let named = self.service_ports.iter().chain(&self.own_ports);
+        named.chain(&self.auxiliary_ports).copied().collect()
+    }
+
+    /// Returns the ports that only a Service names. A Service can also choose the default port.
+    pub fn service_only_ports(&self, default_port: u16) -> BTreeSet<u16> {
+        let named = self.service_ports.iter().copied().chain([default_port]);
+        named.filter(|port| *port > 0 && self.own_ports.binary_search(port).is_err()).collect()
     }
 
     /// Returns the value to store under [`POD_SETTINGS_KEY`].

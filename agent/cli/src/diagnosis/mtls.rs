@@ -2,7 +2,10 @@
 
 use lictor_api::{
     client::Client,
-    types::config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS},
+    types::{
+        config_entry::{MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS},
+        security::{Rule, SECURITY_PATH, SETTINGS_QUERY, SecurityReport, SecuritySettings},
+    },
 };
 use serde::Deserialize;
 
@@ -19,6 +22,15 @@ pub(crate) const STRICT_MTLS_ADVICE: &str =
 pub(crate) struct MtlsModeSettings {
     service_defaults: Vec<ConfigEntryMtlsMode>,
     proxy_defaults: Vec<ConfigEntryMtlsMode>,
+    mesh_forbids_permissive: bool,
+    /// The default settings if the token may not read them.
+    pub(crate) security: SecuritySettings,
+}
+
+#[derive(Debug, Deserialize)]
+struct MeshPermission {
+    #[serde(rename = "AllowEnablingPermissiveMutualTLS", default)]
+    allows_permissive: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -36,18 +48,30 @@ impl MtlsModeSettings {
     pub(crate) async fn fetch(client: &Client) -> Self {
         let path = |kind: &str| format!("/v1/config/{kind}");
         let (services, proxies) = (path(SERVICE_DEFAULTS), path(PROXY_DEFAULTS));
-        let (services, proxies) = tokio::join!(
+        let mesh = path(MESH);
+        let (report, mesh, services, proxies) = tokio::join!(
+            Box::pin(fetch::<SecurityReport>(client, SECURITY_PATH, SETTINGS_QUERY, "")),
+            Box::pin(fetch::<Vec<MeshPermission>>(client, &mesh, &[("stale", "")], "")),
             fetch::<Vec<ConfigEntryMtlsMode>>(client, &services, &[("stale", "")], ""),
             fetch::<Vec<ConfigEntryMtlsMode>>(client, &proxies, &[("stale", "")], ""),
         );
         let mut service_defaults = services.unwrap_or_default();
         service_defaults.retain(|entry| !entry.mode.is_empty());
-        Self { service_defaults, proxy_defaults: proxies.unwrap_or_default() }
+        Self {
+            service_defaults,
+            proxy_defaults: proxies.unwrap_or_default(),
+            mesh_forbids_permissive: mesh
+                .is_ok_and(|all| !all.iter().any(|it| it.allows_permissive)),
+            security: report.unwrap_or_default().settings,
+        }
     }
 
     /// Returns whether `service` is in permissive mTLS mode. The mode in its `service-defaults`
     /// entry overrides the mode in `proxy-defaults`.
     pub(crate) fn is_permissive(&self, service: &str) -> bool {
+        if self.mesh_forbids_permissive && self.security.enforces(Rule::PermissiveMode) {
+            return false;
+        }
         let own = self.service_defaults.iter().filter(|it| it.name.eq_ignore_ascii_case(service));
         let deciding = own.chain(&self.proxy_defaults).find(|entry| !entry.mode.is_empty());
         deciding.is_some_and(|entry| entry.mode == "permissive")

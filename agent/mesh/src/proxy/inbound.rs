@@ -60,12 +60,22 @@ pub(super) fn compile(
 }
 
 fn compile_pod(state: &State, registered: &NodeService) -> Option<Pod> {
-    let settings = PodSettings::of(registered)?;
+    let (mut settings, security) = (PodSettings::of(registered)?, &state.cluster.security);
+    let declared_ports = Vec::from_iter(settings.declared_ports());
+    let mut pod_ip_only_ports = Vec::new();
+    if security.enforces(Rule::LoopbackPorts) {
+        let ports = settings.service_only_ports(registered.proxy.local_service_port);
+        settings.service_ports.retain(|port| !ports.contains(port));
+        pod_ip_only_ports.extend(ports);
+    }
     Some(Pod {
         address: registered.address.clone(),
         is_transparent: settings.transparent,
         service_ports: settings.service_ports,
         foreign_ports: settings.foreign_ports,
+        pod_ip_only_ports,
+        declared_ports,
+        refuses_undeclared_ports: security.enforces(Rule::DeclaredPorts),
         port_protocols: PortProtocols::of(registered),
         default_port_only: serves_default_port_only(registered),
         reports_refusals: false,

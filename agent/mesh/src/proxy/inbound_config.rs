@@ -41,6 +41,10 @@ pub struct Pod {
     pub service_ports: Vec<u16>,
     /// Ports of the pod's other services, which this proxy refuses.
     pub foreign_ports: Vec<u16>,
+    /// Ports that the proxy must not dial on 127.0.0.1. May include the default port.
+    pub pod_ip_only_ports: Vec<u16>,
+    pub declared_ports: Vec<u16>,
+    pub refuses_undeclared_ports: bool,
     pub port_protocols: PortProtocols,
     /// Whether the proxy forwards connections only to the application's default port.
     pub default_port_only: bool,

@@ -6,6 +6,7 @@ use lictor_api::{
     contract::META_POD_UID,
     types::{
         config_entry::{ConfigEntry, SERVICE_RESOLVER},
+        kubernetes::PodSettings,
         security::{Rule, Violation},
     },
 };
@@ -50,6 +51,24 @@ fn check_pod_gateway(state: &State, name: &str) -> Option<Violation> {
     })
 }
 
+/// Only the sidecar sees where the application listens, so it reports the calls that the enforced
+/// rule refuses.
+fn check_loopback_ports(state: &State, service: &str) -> Option<Violation> {
+    let security = &state.cluster.security;
+    if security.enforces(Rule::LoopbackPorts) {
+        return None;
+    }
+    let port = state.catalog.connect_instances(service).find_map(|it| {
+        let default_port = it.service.proxy.local_service_port;
+        PodSettings::of(it.service)?.service_only_ports(default_port).pop_first()
+    })?;
+    let problem = format!(
+        "a pod of {service:?} does not declare its Service's target port {port}, which matters if it \
+         listens only on 127.0.0.1"
+    );
+    Some(security.traffic_violation(Rule::LoopbackPorts, service, problem))
+}
+
 /// Returns the registrations that only some tokens may repeat. The catalog does not know their tokens.
 pub fn in_catalog(Inspection { state, is_expired, .. }: Inspection<'_>) -> Vec<Violation> {
     let (catalog, mesh, mut violations) = (&state.catalog, state.catalog.mesh(None), Vec::new());
@@ -57,6 +76,7 @@ pub fn in_catalog(Inspection { state, is_expired, .. }: Inspection<'_>) -> Vec<V
         catalog.service_names().map(|it| service_key(it)).chain(mesh.services().cloned());
     for service in BTreeSet::from_iter(services).iter().take_while(|_| !is_expired()) {
         let service = service.as_str();
+        violations.extend(check_loopback_ports(state, service));
         let instances =
             catalog.service_instances(service).chain(catalog.connect_instances(service));
         // The operator may register anything.

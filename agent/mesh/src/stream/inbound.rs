@@ -87,6 +87,11 @@ fn pod_message(pod: Pod) -> v1::Pod {
         transparent: pod.is_transparent,
         service_ports: pod.service_ports.into_iter().map(u32::from).collect(),
         foreign_ports: pod.foreign_ports.into_iter().map(u32::from).collect(),
+        pod_ip_only_ports: pod.pod_ip_only_ports.into_iter().map(u32::from).collect(),
+        declared_ports: Some(v1::DeclaredPorts {
+            ports: pod.declared_ports.into_iter().map(u32::from).collect(),
+            enforced: pod.refuses_undeclared_ports,
+        }),
         default_port_only: pod.default_port_only,
         permissive: pod.is_permissive,
         reports_refusals: pod.reports_refusals,

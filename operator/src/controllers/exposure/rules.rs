@@ -14,6 +14,9 @@ pub(in crate::controllers) struct MeshSecurityRules {
     /// the services whose service-defaults entry sets `MutualTLSMode`.
     is_permissive_by_service: BTreeMap<String, bool>,
     is_permissive_by_default: bool,
+    mesh_allows_permissive: bool,
+    /// Whether the servers enforce the rule `permissive-mode`.
+    pub(in crate::controllers) requires_permission: bool,
 }
 
 impl MeshSecurityRules {
@@ -30,11 +33,24 @@ impl MeshSecurityRules {
             ConfigEntry::ProxyDefaults(entry) => {
                 self.is_permissive_by_default = entry.mutual_tls_mode == "permissive";
             }
+            ConfigEntry::MeshConfig(entry) => {
+                self.mesh_allows_permissive = entry.allow_enabling_permissive_mutual_tls;
+            }
             _ => {}
         }
     }
 
+    /// Returns whether an entry has permissive mode although the `mesh` entry does not allow it.
+    pub(in crate::controllers) fn lacks_permission(&self) -> bool {
+        !self.mesh_allows_permissive
+            && (self.is_permissive_by_default
+                || self.is_permissive_by_service.values().any(|it| *it))
+    }
+
     pub(super) fn is_permissive(&self, service: &str) -> bool {
+        if self.requires_permission && !self.mesh_allows_permissive {
+            return false;
+        }
         self.is_permissive_by_service.get(service).copied().unwrap_or(self.is_permissive_by_default)
     }
 }

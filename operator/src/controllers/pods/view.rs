@@ -423,6 +423,8 @@ impl CachedService {
 }
 
 fn strip_pod(pod: Pod, ignores_consul: bool) -> Pod {
+    let scrape_port =
+        pod.annotations().get(PORT_ANNOTATION).map(|it| (PORT_ANNOTATION.to_owned(), it.clone()));
     let containers = |containers: Vec<Container>| -> Vec<Container> {
         let strip = |container: Container| Container {
             command: container
@@ -459,7 +461,9 @@ fn strip_pod(pod: Pod, ignores_consul: bool) -> Pod {
             ..PodStatus::default()
         }
     });
-    Pod { metadata: strip_meta(pod.metadata, ignores_consul), spec, status }
+    let mut metadata = strip_meta(pod.metadata, ignores_consul);
+    metadata.annotations.get_or_insert_default().extend(scrape_port);
+    Pod { metadata, spec, status }
 }
 
 fn strip_service(service: Service, ignores_consul: bool) -> Service {

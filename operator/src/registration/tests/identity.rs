@@ -133,7 +133,9 @@ fn deselected_pod_with_an_invalid_edit_gets_no_traffic() {
 #[test]
 fn settings_list_the_ports_of_all_selecting_services() {
     let extra = json!({
-        "metadata": {"annotations": {"lictor.dev/connect-service-port": "7000"}},
+        "metadata": {"annotations": {
+            "lictor.dev/connect-service-port": "7000", "prometheus.io/port": "9102",
+        }},
         "spec": {"initContainers": [{"name": "lictor-redirect"}]},
         "status": {"podIPs": [{"ip": "10.0.0.7"}, {"ip": "fd00::7"}]},
     });
@@ -157,6 +159,8 @@ fn settings_list_the_ports_of_all_selecting_services() {
         zone: "eu-1".to_owned(),
         service_ports: vec![7000, 8080, 9090],
         foreign_ports: Vec::new(),
+        own_ports: vec![7000, 8080],
+        auxiliary_ports: vec![9102],
     };
     assert_eq!(proxy_settings(desired), [expected]);
 }

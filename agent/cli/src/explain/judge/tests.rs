@@ -391,6 +391,22 @@ fn summary_claims_a_connection_only_if_the_upstream_is_known() {
 }
 
 #[test]
+fn pod_findings_follow_the_security_profile() {
+    for (profile, expected) in [("consul", "permissive mode"), ("strict", "loopback-ports")] {
+        let mut facts = healthy_facts();
+        facts.mtls = from_json(json!({
+            "service_defaults": [{"Name": "db", "MutualTLSMode": "permissive"}],
+            "mesh_forbids_permissive": true, "security": {"Profile": profile},
+        }));
+        assert_eq!(facts.mtls.is_permissive("db"), profile == "consul");
+        let mut pod = json!(pod_proxy("transparent", "db"));
+        pod["Service"]["Proxy"]["Config"] = json!({"lictor_pod": {"service_ports": [80]}});
+        facts.destination.endpoints = Ok(vec![from_json(pod)]);
+        assert!(explain_summary(&facts).contains(expected), "{profile}");
+    }
+}
+
+#[test]
 fn reports_destination_ports_that_are_open_without_mtls() {
     assert_fault_is_reported(Verdict::Warning, "1 of 1 pods of db have no transparent", |facts| {
         facts.destination.endpoints = Ok(vec![pod_proxy("direct", "db")]);

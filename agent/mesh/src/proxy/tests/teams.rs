@@ -289,6 +289,30 @@ fn optional_authorization_fails_closed_under_strict() {
 }
 
 #[test]
+fn pod_ports_need_a_declaration_under_strict() {
+    let ports = json!({"service_ports": [80, 81], "own_ports": [81, 82], "auxiliary_ports": [83]});
+    let mut proxy = caller_proxy();
+    proxy.proxy.local_service_port = 79;
+    proxy.proxy.config.insert("lictor_pod".to_owned(), ports.clone());
+    for (profile, is_strict) in PROFILES {
+        let mut state = mesh(profile);
+        let pod = snapshot(&state, &proxy, None).proxy.unwrap().pod.unwrap();
+        let declared = pod.declared_ports.unwrap();
+        assert_eq!((declared.ports, declared.enforced), (vec![80, 81, 82, 83], is_strict));
+        let expected = if is_strict { (vec![81], vec![79, 80]) } else { (vec![80, 81], vec![]) };
+        assert_eq!((pod.service_ports, pod.pod_ip_only_ports), expected);
+
+        let instance = json!({"Kind": "connect-proxy", "Service": "cart-sidecar-proxy",
+            "Port": 20000, "Meta": {"pod-uid": "uid"},
+            "Proxy": {"DestinationServiceName": "cart", "DestinationServiceID": "cart",
+                "Config": {"lictor_pod": ports}}});
+        fixtures::register_instance(&mut state, instance, "passing");
+        let found = stored::in_catalog(inspect(&state, None));
+        assert_eq!(found.iter().any(|it| it.rule == "loopback-ports"), !is_strict);
+    }
+}
+
+#[test]
 fn permissive_mode_ends_with_its_permission_under_strict() {
     let permit = |it: bool| upsert("mesh", "mesh", json!({"AllowEnablingPermissiveMutualTLS": it}));
     let is_permissive = |state: &State| {

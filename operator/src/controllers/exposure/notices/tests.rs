@@ -96,6 +96,19 @@ fn ports_are_reported_only_while_they_are_open() {
 }
 
 #[test]
+fn permissive_mode_without_permission_opens_no_port_under_strict() {
+    let mut cluster = Cluster::with_intentions("shop", "db");
+    cluster.set_pod(transparent_pod("20000"), "ClusterIP");
+    cluster.set_mode("service-defaults", "db", "permissive");
+    assert!(cluster.rules.lacks_permission());
+    cluster.rules.requires_permission = true;
+    assert_eq!(cluster.warnings(), "");
+    let mesh = json!({"Kind": "mesh", "AllowEnablingPermissiveMutualTLS": true});
+    cluster.rules.record_mtls_mode(&ConfigEntry::read(mesh).unwrap());
+    cluster.assert_only_warning("PortsOpen", "permissive mode");
+}
+
+#[test]
 fn only_admin_namespaces_learn_about_pods_of_other_namespaces() {
     for (namespace, is_told) in [("lictor", true), ("bank", false)] {
         let mut cluster = Cluster::with_intentions(namespace, "db");
