@@ -30,11 +30,18 @@ pub const ENVOY_ONLY_KEYS: [&str; 12] = [
     "envoy_tracing_json",
 ];
 
-/// Query parameter for reading `proxy-defaults`. Under the rule `envoy-bootstrap`, the response has
-/// only `Config` and [`RESTRICTED_FIELD`], even if the entry does not exist.
+/// Query parameter for reading `proxy-defaults`. Under a rule for Envoy, the response has only
+/// `Config`, [`RESTRICTED_FIELD`] and [`NEEDS_TICKET_FIELD`], even if the entry does not exist.
 pub const BOOTSTRAP_PARAMETER: &str = "envoy-bootstrap";
 /// Response field that is true if [`static_resource_keys`] need a local flag.
 pub const RESTRICTED_FIELD: &str = "IsBootstrapRestricted";
+/// Response field that is true under the rule `envoy-token`.
+pub const NEEDS_TICKET_FIELD: &str = "NeedsTicket";
+/// Query parameter for reading a local sidecar. The response then has only [`TICKET_FIELD`].
+pub const TICKET_PARAMETER: &str = "proxy-ticket";
+/// Value of [`TICKET_PARAMETER`] for a bootstrap file, which `lictor-sidecar` may read too.
+pub const ANY_PROXY: &str = "any";
+pub const TICKET_FIELD: &str = "Ticket";
 
 /// Extensions that never reject traffic.
 const HARMLESS_EXTENSIONS: [&str; 2] = ["builtin/aws/lambda", "builtin/otel-access-logging"];

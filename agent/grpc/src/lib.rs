@@ -22,6 +22,7 @@ mod relay;
 mod replication;
 mod report;
 mod subject;
+mod tickets;
 mod traffic;
 mod unnamed_pod;
 mod view_stream;
@@ -53,7 +54,7 @@ use tonic::{
     service::{Routes, interceptor::InterceptedService},
 };
 
-use crate::audit::audited;
+use crate::{audit::audited, tickets::with_tickets};
 
 /// The result of a gRPC handler.
 ///
@@ -109,17 +110,17 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
     let routes = Routes::new(framing::HandlerService(reports.clone()))
         .add_service(framing::HandlerService(xds::ConnectionReports(reports.clone())));
     if agent.server().is_none() {
-        let relay = relay::Relay::new(agent, shutdown);
+        let relay = relay::Relay::new(agent.clone(), shutdown);
         let traffic = TrafficServer::new(relay.clone()).max_decoding_message_size(MAX_REPORT_BYTES);
         let xds = framing::HandlerService(xds::XdsService::Relay(relay.clone(), reports));
         let recovery =
             RecoveryServer::new(relay.clone()).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
         let mesh = RelayServer::new(relay).max_decoding_message_size(MAX_CONFIGURATION_BYTES);
         return routes
-            .add_service(mesh)
-            .add_service(traffic)
-            .add_service(xds)
-            .add_service(recovery);
+            .add_service(with_tickets(&agent, mesh))
+            .add_service(with_tickets(&agent, traffic))
+            .add_service(with_tickets(&agent, xds))
+            .add_service(with_tickets(&agent, recovery));
     }
     let traffic = TrafficServer::new(traffic::Traffic::new(agent.clone(), shutdown.clone()));
     let traffic = traffic.max_decoding_message_size(MAX_REPORT_BYTES);
@@ -127,9 +128,9 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
     let xds = framing::HandlerService(xds);
     let mesh = framing::HandlerService(Arc::new(mesh::Mesh::new(agent.clone(), shutdown)));
     routes
-        .add_service(audited(&agent, mesh))
-        .add_service(audited(&agent, traffic))
-        .add_service(audited(&agent, xds))
+        .add_service(audited(&agent, with_tickets(&agent, mesh)))
+        .add_service(audited(&agent, with_tickets(&agent, traffic)))
+        .add_service(audited(&agent, with_tickets(&agent, xds)))
 }
 
 /// Counts a call against the same rate limits as HTTP requests.

@@ -43,7 +43,7 @@ use crate::{
 pub(super) const DELTA_PATH: &str =
     "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 /// gRPC metadata key with the name of the client agent that relays a stream.
-const NODE_KEY: &str = "x-lictor-node-bin";
+pub(super) const NODE_KEY: &str = "x-lictor-node-bin";
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Requests = BoxStream<'static, Result<Bytes, Status>>;

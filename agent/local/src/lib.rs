@@ -29,6 +29,7 @@ pub mod registration;
 mod service_change;
 pub mod sidecar;
 pub mod state;
+pub mod tickets;
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},

@@ -19,6 +19,7 @@ use lictor_cluster::{
 };
 use lictor_config::{ReloadPlan, RuntimeConfig, plan_reload};
 use lictor_core::state::State;
+pub use lictor_local::tickets;
 use lictor_local::{LocalState, RegistrationError};
 use lictor_mesh::proxy::CompileCache;
 use lictor_server::{
@@ -101,8 +102,9 @@ pub struct Agent {
     pub reloaded: watch::Sender<()>,
     pub audit: AuditLog,
     pub violations: violations::Violations,
-    /// The JSON of the entry when a client agent last connected an Envoy to a server.
+    /// The JSON of the entry that a client agent last read for a connected Envoy.
     pub saved_proxy_defaults: ArcSwapOption<Vec<u8>>,
+    pub tickets: tickets::Tickets,
 }
 
 /// The components that only a server has.

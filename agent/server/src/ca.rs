@@ -464,7 +464,7 @@ impl MeshCa {
         wait: Duration,
     ) -> Result<LeafCert, CaError> {
         let grant = ServiceGrant { service, token, ..ServiceGrant::default() };
-        self.leaf_cache.get_or_wait_for_newer(self, grant, index, wait).await
+        self.leaf_cache.get_or_wait_for_newer(self, grant, None, index, wait).await
     }
 
     /// Waits until `CSRMaxPerSecond` allows a certificate for `identity`. Returns the CA state with

@@ -94,10 +94,15 @@ impl Bootstrap {
             agent: agent_address(&endpoint)?,
             tls: cluster.get("transport_socket").if_present(agent_tls)?,
             token: token.transpose()?.flatten(),
-            admin: root.get("admin.address").if_present(listen_address)?,
+            admin: root.get("admin.address").if_present(admin_address)?.flatten(),
             gateway_health_listener: health_listener.if_present(listen_address)?,
         })
     }
+}
+
+/// Only Envoy serves its admin API on a Unix socket.
+fn admin_address(address: &Field<'_>) -> Result<Option<SocketAddr>, InvalidBootstrap> {
+    address.get("pipe").value.is_null().then(|| listen_address(address)).transpose()
 }
 
 fn agent_address(address: &Field<'_>) -> Result<AgentAddress, InvalidBootstrap> {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{mesh::ACL_TOKEN, traffic::SmallBufferCodec};
+use lictor_node::tickets::Ticket;
 use lictor_xds::Kind;
 use tokio::sync::mpsc;
 use tonic::{Request, Status, client::Grpc as Client};
@@ -101,6 +102,52 @@ async fn stream_gets_only_the_key_of_a_service_that_its_token_may_write() {
     agent.store_service_token("web-token", "db", true).await;
     assert_eq!(stream.next().await.unwrap_err().code(), Code::PermissionDenied);
     drop(stream);
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn each_proxy_has_its_own_ticket_and_key() {
+    fn with_token<T>(token: &str, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.metadata_mut().insert(ACL_TOKEN, token.parse().unwrap());
+        request
+    }
+    let agent = super::rights::start_strict_agent().await;
+    agent.register_web();
+    agent.register(r#"{"ID":"b","Name":"web","Port":8081,"Connect":{"SidecarService":{"Port":21001,"Check":{"TTL":"1h"}}}}"#);
+    agent.store_service_token("web-token", "web", false).await;
+    let (own, other) = ("web-sidecar-proxy", "b-sidecar-proxy");
+    let secrets = |id: &str| Subscription::new(id, Kind::Secret, &["certificate"]);
+    for allows_sidecar in [false, true] {
+        let [token, proxy_id, service] = ["web-token", own, "web"].map(str::to_owned);
+        let ticket = Ticket { token, proxy_id, service, allows_sidecar };
+        let ticket = agent.running.agent().tickets.issue(&ticket).await.unwrap();
+        let mut keys = Vec::new();
+        for (token, id) in [(&*ticket, own), ("web-token", other)] {
+            let mut stream = XdsStream::open(&agent, token, secrets(id)).await.unwrap();
+            let resources = stream.next().await.unwrap();
+            keys.push(resources[0].split("PRIVATE KEY").nth(1).unwrap().to_owned());
+        }
+        assert_ne!(keys[0], keys[1]);
+        for (token, id, code) in
+            [(&*ticket, other, Code::PermissionDenied), (&ticket[..60], own, Code::Unauthenticated)]
+        {
+            let refused = XdsStream::open(&agent, token, secrets(id)).await.err();
+            assert_eq!(refused.map(|status| status.code()), Some(code));
+        }
+        let mut client = agent.client.clone();
+        for (id, is_allowed) in [(own, allows_sidecar), (other, false)] {
+            let subject = Some(Subject::ProxyId(id.to_owned()));
+            let watch =
+                WatchRequest { protocol_version: PROTOCOL_VERSION, subject, ..<_>::default() };
+            assert_eq!(client.watch(with_token(&ticket, watch)).await.is_ok(), is_allowed);
+        }
+        for (service, is_allowed) in [("web", allows_sidecar), (own, false)] {
+            let csr = CertificateParams::default().serialize_request(&KeyPair::generate().unwrap());
+            let sign = sign_request(service, csr.unwrap().der().to_vec());
+            assert_eq!(client.sign(with_token(&ticket, sign)).await.is_ok(), is_allowed);
+        }
+    }
     agent.stop().await;
 }
 

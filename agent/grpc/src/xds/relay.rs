@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, StreamExt as _, future::ready, stream};
+use futures_util::{
+    FutureExt as _, StreamExt as _,
+    future::{ready, select},
+    stream,
+};
 use http::{
     HeaderValue, Method, Uri,
     header::{CONTENT_TYPE, TE},
@@ -80,6 +84,10 @@ pub(super) async fn forward(
         Err(_) => opening.await?,
     };
     drop(accepted.send(rest));
+    let end =
+        select(end, replay::refresh_proxy_defaults(relay.clone(), credentials.clone()).boxed())
+            .map(drop)
+            .boxed();
     tokio::join!(
         relay.accept_stream(&owner),
         Box::pin(replay::keep_proxy_defaults(relay, credentials))

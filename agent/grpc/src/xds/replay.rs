@@ -30,6 +30,7 @@ use crate::{ResponseStream, recordings::Owner, relay::Relay};
 /// Envoy requests the last resources right after it has acknowledged the listeners.
 const QUIET_TIME: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULTS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns `None` unless `first` comes from a new Envoy that has a usable recording.
 pub(super) fn start(relay: &Relay, owner: &Owner, first: &[u8]) -> Option<Box<Session>> {
@@ -65,6 +66,15 @@ pub(super) fn serve(session: Box<Session>, requests: Requests) -> ResponseStream
         }
     };
     stream::unfold((session, requests), next).boxed()
+}
+
+/// Keeps the saved security rules current, because a stream outlasts a change of the profile.
+/// Never returns.
+pub(super) async fn refresh_proxy_defaults(relay: Relay, credentials: MetadataMap) {
+    loop {
+        tokio::time::sleep(DEFAULTS_INTERVAL).await;
+        Box::pin(keep_proxy_defaults(&relay, credentials.clone())).await;
+    }
 }
 
 /// `connect envoy` needs this entry for the bootstrap. A failed read keeps the earlier one.

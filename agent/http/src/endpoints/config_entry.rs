@@ -7,7 +7,7 @@ use std::{
 
 use lictor_api::{
     ServiceName,
-    envoy_settings::{BOOTSTRAP_PARAMETER, RESTRICTED_FIELD},
+    envoy_settings::{BOOTSTRAP_PARAMETER, NEEDS_TICKET_FIELD, RESTRICTED_FIELD, TICKET_PARAMETER},
     names::fold,
     types::config_entry::{
         ConfigEntry, InvalidEntry, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
@@ -276,13 +276,8 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
     let entry = entries.pop();
     if kind == PROXY_DEFAULTS
         && request.has(BOOTSTRAP_PARAMETER)
-        && cx.agent.store.snapshot().cluster.security.enforces(Rule::EnvoyBootstrap)
+        && let Some(restricted) = with_envoy_rules(&cx, &request, entry.as_deref())?
     {
-        let config = match entry.as_deref() {
-            Some(ConfigEntry::ProxyDefaults(defaults)) => Some(&defaults.config),
-            _ => None,
-        };
-        let restricted = serde_json::json!({ "Config": config, RESTRICTED_FIELD: true });
         return Ok(Response::json(&restricted)?.with_meta(&meta));
     }
     let response = match entry {
@@ -290,6 +285,30 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
         None => HttpError::NoEntry { kind: kind.into(), name: name.into() }.into_response(),
     };
     Ok(response.with_meta(&meta))
+}
+
+/// Returns `None` if no rule for Envoy's bootstrap applies.
+fn with_envoy_rules(
+    cx: &Context,
+    request: &Request,
+    entry: Option<&ConfigEntry>,
+) -> Result<Option<serde_json::Value>, HttpError> {
+    let state = cx.agent.store.snapshot();
+    let settings = &state.cluster.security;
+    let [restricted, ticket] =
+        [Rule::EnvoyBootstrap, Rule::EnvoyToken].map(|it| settings.enforces(it).then_some(true));
+    // Only `connect envoy` sends this parameter.
+    if ticket.is_none() && request.has(TICKET_PARAMETER) {
+        let problem = "Envoy's bootstrap contains the ACL token".to_owned();
+        cx.enforce(|_| vec![settings.violation(Rule::EnvoyToken, "", problem)])?;
+    }
+    let config = match entry {
+        Some(ConfigEntry::ProxyDefaults(defaults)) => Some(&defaults.config),
+        _ => None,
+    };
+    Ok(restricted.or(ticket).map(|_| {
+        serde_json::json!({ "Config": config, RESTRICTED_FIELD: restricted, NEEDS_TICKET_FIELD: ticket })
+    }))
 }
 
 fn hide_private_keys(cx: &Context, request: &Request, entries: &mut [Arc<ConfigEntry>]) {

@@ -12,7 +12,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use lictor_api::{holder::HolderId, types::connect::LeafCert};
+use lictor_api::{
+    holder::HolderId,
+    types::{connect::LeafCert, security::Rule},
+};
 use lictor_core::state::{State, Topic, WatchSet, acl::StoredToken};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::CertificateDer;
@@ -32,8 +35,8 @@ const MAX_CACHED_CERTIFICATES: usize = 4096;
 /// Delay before retrying a failed leaf certificate renewal.
 const RENEWAL_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The service and the token.
-type CacheKey = (String, Option<HolderId>);
+/// The service, the token, and the proxy if it has its own key.
+type CacheKey = (String, Option<HolderId>, Option<String>);
 
 #[derive(Default)]
 pub(super) struct LeafCache(Mutex<HashMap<CacheKey, Arc<LeafCacheSlot>>>);
@@ -61,6 +64,25 @@ impl CachedLeaf {
     }
 }
 
+impl MeshCa {
+    /// Like [`Self::service_leaf_certificate`]. Under the rule `envoy-token`, each `proxy` has its
+    /// own key.
+    pub async fn proxy_leaf_certificate(
+        &self,
+        service: &str,
+        token: Option<&StoredToken>,
+        proxy: &str,
+        index: u64,
+        wait: Duration,
+    ) -> Result<LeafCert, CaError> {
+        let has_own_key =
+            self.server.store().snapshot().cluster.security.enforces(Rule::EnvoyToken);
+        let grant = ServiceGrant { service, token, ..ServiceGrant::default() };
+        let proxy = has_own_key.then_some(proxy);
+        self.leaf_cache.get_or_wait_for_newer(self, grant, proxy, index, wait).await
+    }
+}
+
 impl LeafCache {
     /// Returns the cached leaf certificate of a service, or waits for a newer one. See
     /// [`MeshCa::service_leaf_certificate`] for details.
@@ -68,11 +90,12 @@ impl LeafCache {
         &self,
         authority: &MeshCa,
         grant: ServiceGrant<'_>,
+        proxy: Option<&str>,
         index: u64,
         wait: Duration,
     ) -> Result<LeafCert, CaError> {
         sign::check_service_name(grant.service)?;
-        let slot = self.cache_entry(grant);
+        let slot = self.cache_entry(grant, proxy);
         let deadline = Instant::now() + wait;
         loop {
             let cached = slot.get_or_renew(authority, grant).await?;
@@ -113,10 +136,14 @@ impl LeafCache {
     }
 
     /// Returns the cache entry of `grant`, creating an empty entry if there is none.
-    fn cache_entry(&self, grant: ServiceGrant<'_>) -> Arc<LeafCacheSlot> {
+    fn cache_entry(&self, grant: ServiceGrant<'_>, proxy: Option<&str>) -> Arc<LeafCacheSlot> {
         // A panic cannot leave the map half-updated, so a poisoned lock is safe to use.
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = (grant.service.to_owned(), grant.token.map(StoredToken::holder_id));
+        let key = (
+            grant.service.to_owned(),
+            grant.token.map(StoredToken::holder_id),
+            proxy.map(str::to_owned),
+        );
         if let Some(slot) = slots.get(&key) {
             return slot.clone();
         }

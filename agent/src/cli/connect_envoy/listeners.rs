@@ -35,14 +35,15 @@ impl AdminListeners {
     pub(super) fn new(
         settings: &Settings,
         flags: &PrometheusFlags,
-        admin: SocketAddr,
+        admin_ip: IpAddr,
+        admin: &Value,
     ) -> anyhow::Result<Self> {
         let (mut listeners, mut clusters) = (Vec::new(), Vec::new());
         if let Some(address) = settings.prometheus_address {
             let mut backend = ADMIN_CLUSTER_NAME;
             if let Some(port) = flags.prometheus_backend_port {
                 backend = BACKEND_CLUSTER_NAME;
-                clusters.push(cluster(backend, admin.ip(), port));
+                clusters.push(cluster(backend, &local_address(admin_ip, port)));
             }
             let paths = [(flags.scrape_path(), PROMETHEUS_PATH)];
             let mut listener = listener("envoy_prometheus_metrics", address, backend, &paths);
@@ -60,7 +61,7 @@ impl AdminListeners {
             listeners.push(listener("envoy_ready", address, ADMIN_CLUSTER_NAME, &paths));
         }
         if !listeners.is_empty() {
-            clusters.push(cluster(ADMIN_CLUSTER_NAME, admin.ip(), admin.port()));
+            clusters.push(cluster(ADMIN_CLUSTER_NAME, admin));
         }
         // COMPAT: the user's own listeners may come with a cluster named `self_admin`.
         clusters.retain(|own| settings.clusters.iter().all(|given| given["name"] != own["name"]));
@@ -99,13 +100,18 @@ fn listener(name: &str, address: SocketAddr, cluster: &str, paths: &[(&str, &str
     })
 }
 
-fn cluster(name: &str, ip: IpAddr, port: u16) -> Value {
+/// Returns the address at which Envoy reaches a listener on its own host.
+pub(super) fn local_address(ip: IpAddr, port: u16) -> Value {
     let ip = match ip {
         IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
         IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
         ip => ip,
     };
-    let endpoint = json!({ "endpoint": { "address": socket_address(SocketAddr::new(ip, port)) } });
+    socket_address(SocketAddr::new(ip, port))
+}
+
+fn cluster(name: &str, address: &Value) -> Value {
+    let endpoint = json!({ "endpoint": { "address": address } });
     json!({
         "name": name,
         "type": "STATIC",

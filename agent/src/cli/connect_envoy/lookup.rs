@@ -5,8 +5,12 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use http::StatusCode;
 use lictor_api::{
+    Secret,
     client::{Client, ClientError, Config, escape},
-    envoy_settings::{BOOTSTRAP_PARAMETER, RESTRICTED_FIELD},
+    envoy_settings::{
+        ANY_PROXY, BOOTSTRAP_PARAMETER, NEEDS_TICKET_FIELD, RESTRICTED_FIELD, TICKET_FIELD,
+        TICKET_PARAMETER,
+    },
     mesh::saved::{PROXY_DEFAULTS_PATH, SERVER_WAIT},
     types::{agent::AgentService, catalog::ServiceKind},
 };
@@ -49,18 +53,34 @@ pub(super) async fn sidecar(client: &Client, id: &str) -> anyhow::Result<AgentSe
     }
 }
 
+/// Exchanges the client's token for a ticket. The agent needs no server for this.
+pub(super) async fn ticket(client: &Client, id: &str, is_file: bool) -> anyhow::Result<Secret> {
+    let path = format!("/v1/agent/service/{}", escape(id));
+    let query = [(TICKET_PARAMETER, if is_file { ANY_PROXY } else { "envoy" })];
+    let response = client.get(&path, &query).await.and_then(|it| it.success()?.document());
+    let response = response.with_context(|| format!("requesting a ticket for proxy {id:?}"))?;
+    let ticket = response[TICKET_FIELD].as_str().context(
+        "the agent is too old to issue a ticket (security rule envoy-token): upgrade the agent",
+    )?;
+    Ok(ticket.into())
+}
+
 pub(super) struct Defaults {
     pub(super) config: Map<String, Value>,
     /// True if the servers have not responded, and the agent has kept the entry.
     pub(super) is_saved: bool,
     /// Whether the servers enforce the rule `envoy-bootstrap`.
     pub(super) is_restricted: bool,
+    /// Whether the servers enforce the rule `envoy-token`.
+    pub(super) needs_ticket: bool,
 }
 
 impl Defaults {
     fn new(entry: &Value, is_saved: bool) -> Self {
         let config = entry["Config"].as_object().cloned().unwrap_or_default();
-        Self { config, is_saved, is_restricted: entry[RESTRICTED_FIELD].as_bool() == Some(true) }
+        let [is_restricted, needs_ticket] =
+            [RESTRICTED_FIELD, NEEDS_TICKET_FIELD].map(|it| entry[it].as_bool() == Some(true));
+        Self { config, is_saved, is_restricted, needs_ticket }
     }
 }
 
@@ -84,7 +104,7 @@ pub(super) async fn defaults(client: &Client) -> anyhow::Result<Defaults> {
 /// registration. Every token may read the entry, and a stale read needs no leader.
 async fn current_defaults(client: &Client) -> anyhow::Result<Value> {
     let client = client.clone().with_timeout(SERVER_TIMEOUT);
-    let query = [("stale", ""), (BOOTSTRAP_PARAMETER, "")];
+    let query = [("stale", ""), (BOOTSTRAP_PARAMETER, ""), (TICKET_PARAMETER, "")];
     let response = client.get("/v1/config/proxy-defaults/global", &query).await?;
     if response.status == StatusCode::NOT_FOUND {
         return Ok(Value::Null);

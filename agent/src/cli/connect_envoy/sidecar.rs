@@ -1,5 +1,7 @@
 //! Adds a sidecar's metrics, tracing and static resources to its bootstrap.
 
+use std::net::Ipv4Addr;
+
 use lictor_api::{
     envoy_settings::{restricting_proxy_settings, static_resource_keys},
     types::{catalog::ConnectProxyConfig, security::Rule},
@@ -8,7 +10,11 @@ use lictor_sidecar::bootstrap::Bootstrap;
 use serde_json::{Map, Value, json};
 
 use super::{
-    flags::EnvoyFlags, listeners::AdminListeners, message::extension, settings::Settings,
+    flags::EnvoyFlags,
+    listeners::{AdminListeners, local_address},
+    lookup::Defaults,
+    message::extension,
+    settings::Settings,
     stats_tags::stats_config,
 };
 use crate::cli::connect_proxy::non_empty_flag;
@@ -22,6 +28,10 @@ pub(super) struct Sidecar {
     pub(super) proxy: ConnectProxyConfig,
     /// Whether static listeners and clusters need `-allow-bootstrap-overrides`.
     pub(super) is_restricted: bool,
+    /// Whether the rule `envoy-token` applies.
+    pub(super) needs_ticket: bool,
+    /// The path of the Unix socket that replaces the admin port.
+    pub(super) admin_socket: Option<String>,
 }
 
 /// A bootstrap document, and the settings that it lacks.
@@ -34,6 +44,12 @@ pub(super) struct Rendered {
 }
 
 impl Sidecar {
+    /// Without `defaults` the profile is unknown, so the strict rules apply.
+    pub(super) fn set_rules(&mut self, defaults: Option<&Defaults>) {
+        self.is_restricted = defaults.is_none_or(|it| it.is_restricted);
+        self.needs_ticket = defaults.is_none_or(|it| it.needs_ticket);
+    }
+
     /// Adds the keys of `proxy-defaults` that the registration does not set.
     pub(super) fn merge_defaults(&mut self, defaults: Map<String, Value>) {
         for (key, value) in defaults {
@@ -58,14 +74,27 @@ impl Sidecar {
         }
         settings.ready_address = flags.ready_address()?.or(settings.ready_address);
         let warnings = self.warnings(&settings, flags);
-        let own = match bootstrap.admin.filter(|admin| admin.port() != 0) {
-            Some(admin) => AdminListeners::new(&settings, &flags.prometheus, admin)?,
-            None => {
+        let mut document = bootstrap.to_value();
+        let own = match (&self.admin_socket, bootstrap.admin.filter(|admin| admin.port() != 0)) {
+            (Some(path), _) => {
+                document["admin"]["address"] = json!({ "pipe": { "path": path, "mode": 0o600 } });
+                let address = json!({ "pipe": { "path": path } });
+                AdminListeners::new(
+                    &settings,
+                    &flags.prometheus,
+                    Ipv4Addr::LOCALHOST.into(),
+                    &address,
+                )?
+            }
+            (None, Some(admin)) => {
+                let address = local_address(admin.ip(), admin.port());
+                AdminListeners::new(&settings, &flags.prometheus, admin.ip(), &address)?
+            }
+            (None, None) => {
                 errors.extend(admin_port_error(&settings));
                 AdminListeners::default()
             }
         };
-        let mut document = bootstrap.to_value();
         let resources = &mut document["static_resources"];
         append(resources, "clusters", [own.clusters, settings.clusters].concat());
         append(resources, "listeners", [own.listeners, settings.listeners].concat());

@@ -200,6 +200,18 @@ async fn one_token_cannot_use_up_a_quota() {
 }
 
 #[tokio::test]
+async fn http_api_issues_tickets_but_rejects_them() {
+    let mesh = SharedMesh::start(Profile::Strict, &[]).await;
+    let sidecar = json!({"Name": "blog-x", "Kind": "connect-proxy", "Port": 21000, "Proxy": {"DestinationServiceName": "blog"}});
+    mesh.send(ROOT_TOKEN, &("PUT /v1/agent/service/register".to_owned(), sidecar)).await;
+    let read = request("GET /v1/agent/service/blog-x?proxy-ticket");
+    let issued: Value = mesh.send(ROOT_TOKEN, &read).await.json();
+    let refused = mesh.send(issued["Ticket"].as_str().unwrap(), &read).await;
+    assert!(refused.text().contains("ACL not found"));
+    mesh.agent.stop().await;
+}
+
+#[tokio::test]
 async fn proxy_defaults_carry_the_bootstrap_rule() {
     for except in [None, Some("envoy-bootstrap")] {
         let mesh = SharedMesh::start(Profile::Strict, except.as_slice()).await;
@@ -207,6 +219,7 @@ async fn proxy_defaults_carry_the_bootstrap_rule() {
         let defaults: Value = mesh.send(&mesh.blog, &read).await.json();
         assert_eq!(defaults["Config"]["protocol"], "http");
         assert_eq!(defaults["IsBootstrapRestricted"].is_null(), except.is_some());
+        assert_eq!(defaults["NeedsTicket"], true);
         mesh.agent.stop().await;
     }
 }

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use lictor_api::{
     GoDuration, ServiceId,
     contract::META_POD_UID,
+    envoy_settings::{ANY_PROXY, TICKET_FIELD, TICKET_PARAMETER},
     go::{self, parse_bool},
     types::{
         agent::{AgentService, ServiceDefinition},
-        catalog::{NodeService, Weights},
+        catalog::{NodeService, ServiceKind, Weights},
     },
 };
 use lictor_core::acl::Access;
-use lictor_local::{LocalState, RegistrationError, Source};
+use lictor_local::{LocalState, RegistrationError, Source, tickets::Ticket};
 use lictor_mesh::security::check_instance;
 use lictor_telemetry::audit::{self, Action, Object};
 use tokio::time::{Instant, timeout_at};
@@ -55,12 +56,28 @@ pub(crate) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
         let local = table.service(&id).ok_or_else(|| HttpError::UnknownServiceId(id.clone()))?;
         cx.authorize(&access(&local.service, false))?;
         let mut row = AgentService::new(&local.service, &datacenter);
+        if request.has(TICKET_PARAMETER) {
+            let ticket = ticket_for(row, &request).ok_or(HttpError::TicketRequest)?;
+            let issued = Box::pin(cx.agent.tickets.issue(&ticket)).await;
+            let issued = issued.map_err(|error| HttpError::Ticket(error.to_string()))?;
+            return Response::json(&serde_json::json!({ TICKET_FIELD: issued }));
+        }
         row.content_hash = content_hash(&row)?;
         let same = row.content_hash == known;
         if !same || !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
             return Ok(Response::json(&row)?.with_header("x-consul-contenthash", &row.content_hash));
         }
     }
+}
+
+/// A ticket grants less than the presented token, so it needs no further permission.
+fn ticket_for(sidecar: AgentService, request: &Request) -> Option<Ticket> {
+    matches!(sidecar.kind, ServiceKind::ConnectProxy).then_some(Ticket {
+        token: request.token().filter(|it| !it.is_empty())?.to_owned(),
+        proxy_id: request.tail().to_owned(),
+        service: sidecar.proxy?.destination_service_name,
+        allows_sidecar: request.param(TICKET_PARAMETER) == Some(ANY_PROXY),
+    })
 }
 
 /// `PUT /v1/agent/service/register`: registers a service with its checks and sidecar.
