@@ -7,7 +7,14 @@
 //! executed. A read is also retried if the connection breaks. A write that may have been executed
 //! is never retried.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
@@ -87,6 +94,7 @@ pub struct Forwarder {
     node_name: String,
     hold_timeout: Duration,
     rate: Bucket,
+    restricts_aliases: AtomicBool,
 }
 
 impl Forwarder {
@@ -100,7 +108,16 @@ impl Forwarder {
         hold_timeout: Duration,
     ) -> Self {
         let (blocking, rate) = (connections.separate(), Bucket::default());
-        Self { connections, blocking, servers, datacenter, node_name, hold_timeout, rate }
+        Self {
+            connections,
+            blocking,
+            servers,
+            datacenter,
+            node_name,
+            hold_timeout,
+            rate,
+            restricts_aliases: AtomicBool::new(false),
+        }
     }
 
     pub fn servers(&self) -> &Arc<Servers> {
@@ -223,7 +240,16 @@ impl Forwarder {
                 client.max_decoding_message_size(MAX_REQUEST_BYTES).resolve_token(request).await
             }
         };
-        Ok(self.call(&self.connections, datacenter, RESOLVE_TIMEOUT, true, call).await?.state)
+        let response =
+            self.call(&self.connections, datacenter, RESOLVE_TIMEOUT, true, call).await?;
+        self.restricts_aliases.store(response.restricts_aliases, Ordering::Release);
+        Ok(response.state)
+    }
+
+    /// Returns whether the servers enforce the security rule `alias-checks`. The value arrives with
+    /// each token, so it is known for all cached tokens during an outage.
+    pub fn restricts_aliases(&self) -> bool {
+        self.restricts_aliases.load(Ordering::Acquire)
     }
 
     /// Connects to any server in `datacenter`. Returns the server's address and the connection.

@@ -130,7 +130,7 @@ pub fn load_files_separately<T: DeserializeOwned + Default>(
     paths: &[PathBuf],
 ) -> Result<Vec<T>, FileError> {
     let files = read(paths, Some(Format::Hcl), None)?.into_iter();
-    files.map(|(file, format, text)| decode(&file, format, &text, |_| None)).collect()
+    files.map(|(file, format, text)| decode(&file, format, &text, |_| None, |_, _| ())).collect()
 }
 
 /// Returns the path, format and contents of each file under `paths`, in order.
@@ -277,7 +277,8 @@ fn at(position: Position) -> String {
 }
 
 fn decode_source(path: &Path, format: Format, text: &str) -> Result<Source, FileError> {
-    let mut source: Source = decode(path, format, text, consul_keys::migration_hint)?;
+    let mut source: Source =
+        decode(path, format, text, consul_keys::migration_hint, defer_audit_keys)?;
     source.apply_legacy_keys();
     source.services.append(&mut source.service);
     source.checks.append(&mut source.check);
@@ -285,11 +286,28 @@ fn decode_source(path: &Path, format: Format, text: &str) -> Result<Source, File
     Ok(source)
 }
 
+/// COMPAT: a disabled `audit` block may have any keys. Another file can enable the block, so the
+/// keys are checked after the merge.
+fn defer_audit_keys(source: &mut Source, unknown: &mut Vec<UnknownKey>) {
+    if source.audit.enabled != Some(true) {
+        let deferred = unknown.extract_if(.., |key| {
+            key.path.split_once(['.', '[']).is_some_and(|(block, _)| same_key(block, "audit"))
+        });
+        source.audit.unknown_keys.extend(deferred.map(|key| key.path));
+    }
+}
+
 /// Returns advice for an unknown key, given the key's full path. The advice replaces the "did you
 /// mean" suggestion.
 type UnknownKeyHint = fn(&str) -> Option<String>;
 
-fn decode<T>(path: &Path, format: Format, text: &str, hint: UnknownKeyHint) -> Result<T, FileError>
+fn decode<T>(
+    path: &Path,
+    format: Format,
+    text: &str,
+    hint: UnknownKeyHint,
+    defer: fn(&mut T, &mut Vec<UnknownKey>),
+) -> Result<T, FileError>
 where
     T: DeserializeOwned + Default,
 {
@@ -309,7 +327,11 @@ where
     consul_keys::remove_default_tenancy(&mut json);
     services::fill_warning_weights(&mut json);
     let mut findings = Findings::default();
-    match wire::from_document::<T>(json, &mut findings) {
+    let mut outcome = wire::from_document::<T>(json, &mut findings);
+    if let Ok(decoded) = &mut outcome {
+        defer(decoded, &mut findings.unknown);
+    }
+    match outcome {
         Ok(decoded) if findings.unknown.is_empty() => Ok(decoded),
         outcome => Err(error(explain(&document, outcome.err().as_ref(), &findings, hint))),
     }
@@ -468,6 +490,22 @@ mod tests {
             ["web", "db"]
         );
         assert_eq!(source.ports.dns, Some(53));
+    }
+
+    #[test]
+    fn unknown_audit_keys_only_warn_unless_a_file_enables_the_block() {
+        let block = r#"audit { color = 1 sink "a" { path = "x" size = 2 } }"#;
+        let build = |other: &str| {
+            let source = files(&[("a.hcl", block), ("b.hcl", other)]).unwrap();
+            crate::build::build(source, true, Vec::new())
+        };
+        for text in [
+            build("").unwrap().warnings.concat(),
+            build("audit { enabled = false }").unwrap().warnings.concat(),
+            build("audit { enabled = true }").unwrap_err().to_string(),
+        ] {
+            assert!(text.contains(".color") && text.contains(".size"), "{text}");
+        }
     }
 
     #[test]

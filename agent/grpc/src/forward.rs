@@ -22,6 +22,7 @@ use lictor_api::{
     error::{NO_LEADER, chain},
     query::Consistency,
     server::v1::{self, forward_server},
+    types::security::Rule,
 };
 use lictor_cluster::{
     acl::{self, Acl, AclError},
@@ -187,6 +188,7 @@ impl Forward {
                 snapshot.transpose().map_err(|error| Status::internal(error.to_string()))?;
             Ok(Response::new(v1::ResolveTokenResponse {
                 state: snapshot.map(Into::into).or(global),
+                restricts_aliases: state.cluster.security.enforces(Rule::AliasChecks),
             }))
         })
     }

@@ -150,7 +150,10 @@ impl Replication {
             let token = token.filter(|stored| self.agent.acl.is_enabled() && !stored.token.local);
             let encoded = token.map(|token| state.of_token(&token).to_snapshot()).transpose();
             let encoded = encoded.map_err(|error| Status::internal(error.to_string()))?;
-            Ok(Response::new(v1::ResolveTokenResponse { state: encoded.map(Into::into) }))
+            Ok(Response::new(v1::ResolveTokenResponse {
+                state: encoded.map(Into::into),
+                restricts_aliases: false,
+            }))
         })
     }
 

@@ -115,6 +115,13 @@ pub(crate) fn finish(record: &mut Record, path: &str, response: &Response) {
     if status == StatusCode::FORBIDDEN {
         return record.deny(&String::from_utf8_lossy(&response.body));
     }
+    if is_forwarded
+        && path == "/v1/txn"
+        && status == StatusCode::CONFLICT
+        && let Some(reason) = transaction_denial(&response.body)
+    {
+        return record.deny(&reason);
+    }
     record.result = match record.result {
         Outcome::Unknown if is_forwarded && response.body.trim_ascii() == b"false" => {
             Outcome::Unchanged
@@ -124,6 +131,12 @@ pub(crate) fn finish(record: &mut Record, path: &str, response: &Response) {
         Outcome::Unknown => Outcome::Failed,
         known => known,
     };
+}
+
+fn transaction_denial(response: &[u8]) -> Option<String> {
+    let response: serde_json::Value = serde_json::from_slice(response).ok()?;
+    let mut errors = response["Errors"].as_array()?.iter().filter_map(|it| it["What"].as_str());
+    errors.rfind(|it| it.starts_with("Permission denied")).map(str::to_owned)
 }
 
 /// Records a request that is rejected before its dispatch. `path` is that of its route.

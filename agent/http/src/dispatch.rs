@@ -143,7 +143,8 @@ fn dispatch_with_audit(
     request: Request,
 ) -> BoxFuture<'_, Response> {
     let (record, path) = (audit::begin(agent, &request), found.route().map_or("", |it| it.path));
-    let handling = catch_errors(dispatch(agent, found, request));
+    // Each wrapper would copy the large future.
+    let handling = catch_errors(Box::pin(dispatch(agent, found, request)));
     let handling = handling.inspect(move |response| note(|it| audit::finish(it, path, response)));
     Box::pin(agent.audit.scope(record, handling))
 }

@@ -129,7 +129,9 @@ fn global_secrets_need_write_access_in_the_primary() {
         (secondary.get("/v1/internal/security")["Settings"]["Profile"] == "strict").then_some(())
     });
     for token in [local, global] {
-        assert_response(&list(token), 200, &[local, "hidden"]);
+        let listed = list(token);
+        assert_response(&listed, 200, &[local, "hidden"]);
+        assert!(!listed.text().contains(global), "{}", listed.text());
         let snapshot = secondary.send_as(token, "GET /v1/snapshot", &Value::Null);
         assert_response(&snapshot, 403, &["global-secrets"]);
     }

@@ -21,7 +21,7 @@ pub(super) fn build(source: &Source, warnings: &mut Vec<String>) -> Result<Audit
         warnings.push("audit.sink has no effect without audit.enabled = true".to_owned());
     }
     match sinks(source) {
-        // COMPAT: a disabled block may have any values.
+        // COMPAT: a disabled block may have any keys and values.
         Err(error) if !enabled => {
             warnings.push(error.to_string());
             Ok(Audit::default())
@@ -31,8 +31,11 @@ pub(super) fn build(source: &Source, warnings: &mut Vec<String>) -> Result<Audit
 }
 
 fn sinks(source: &Source) -> Result<Vec<AuditSink>, ConfigError> {
-    let given = &source.audit.sink;
-    if given.is_empty() {
+    let (given, unknown) = (&source.audit.sink, &source.audit.unknown_keys);
+    if !unknown.is_empty() {
+        let problem = format!("has unknown keys: correct or remove {}", unknown.join(", "));
+        return Err(ConfigError::invalid("audit", problem));
+    } else if given.is_empty() {
         return Ok(vec![AuditSink { name: "stdout".to_owned(), ..<_>::default() }]);
     } else if given.len() > MAX_SINKS {
         let problem = format!("has {} sinks: use at most {MAX_SINKS}", given.len());

@@ -16,8 +16,10 @@
 /// - `ignored, example: "…"`
 ///
 /// Rows may be grouped under headings: `"Title" { … }`.
+///
+/// `Name [field] { … }` adds a list that carries the block's unknown keys through the merge.
 macro_rules! section {
-    ($(#[doc = $about:literal])+ $name:ident {
+    ($(#[doc = $about:literal])+ $name:ident $([$unknown:ident])? {
         $($title:literal {
             $($(#[doc = $effect:literal])+ $(#[serde $serde:tt])?
             $field:ident: $type:ty { $($kind:tt)* },)*
@@ -33,13 +35,18 @@ macro_rules! section {
                 $(#[serde $serde])?
                 pub $field: $type,
             )*)*
+            $(
+                #[serde(skip_serializing_if = "Vec::is_empty")]
+                pub $unknown: Vec<String>,
+            )?
         }
 
         // Starts from the default value and assigns each key that is present. A derived impl has a
         // local variable and drop code per key, about 100 KB of code for `Source`.
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(block: D) -> Result<Self, D::Error> {
-                const KEYS: &[&str] = &[$($(key_name!($field $($serde)?),)*)*];
+                const KEYS: &[&str] =
+                    &[$($(key_name!($field $($serde)?),)*)* $(stringify!($unknown))?];
                 struct Keys;
                 impl<'de> serde::de::Visitor<'de> for Keys {
                     type Value = $name;
@@ -58,6 +65,10 @@ macro_rules! section {
                                 block.$field = key_value!(entries $($serde)?);
                                 continue;
                             })*)*
+                            $(if key == stringify!($unknown) {
+                                block.$unknown = entries.next_value()?;
+                                continue;
+                            })?
                             entries.next_value::<serde::de::IgnoredAny>()?;
                         }
                         Ok(block)
@@ -92,8 +103,8 @@ macro_rules! section {
             }
         }
     };
-    ($(#[doc = $about:literal])+ $name:ident { $($rows:tt)* }) => {
-        section! { $(#[doc = $about])+ $name { "" { $($rows)* } } }
+    ($(#[doc = $about:literal])+ $name:ident $([$unknown:ident])? { $($rows:tt)* }) => {
+        section! { $(#[doc = $about])+ $name $([$unknown])? { "" { $($rows)* } } }
     };
 }
 

@@ -1,5 +1,7 @@
 //! The audit records of gRPC calls.
 
+use lictor_api::server::v1::{ReadIndexRequest, peer_client::PeerClient};
+use lictor_transport::{listener::Caller, tls::Role};
 use serde_json::{Value, json};
 
 use super::*;
@@ -32,4 +34,34 @@ async fn certificates_and_denials_are_recorded() {
             expected
         );
     }
+}
+
+pub(super) async fn start_agent(log: &std::path::Path) -> TestAgent {
+    TestAgent::start_with(|config| {
+        config.audit.enabled = true;
+        config.audit.sinks[0].path = Some(log.into());
+        config.audit.sinks[0].rotation.every = Duration::MAX;
+    })
+    .await
+}
+
+#[track_caller]
+pub(super) fn assert_record(log: &std::path::Path, fragments: &[&str]) {
+    let text = std::fs::read_to_string(log).unwrap();
+    assert!(text.lines().any(|line| fragments.iter().all(|it| line.contains(it))), "{text}");
+}
+
+#[tokio::test]
+async fn denied_call_of_the_peer_service_is_recorded() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let agent = start_agent(file.path()).await;
+    let api = Api { agent: agent.running.agent().clone(), routes: &[] };
+    let routes = server_services(&api, api.agent.server().unwrap(), &agent.shutdown);
+    let mut request = tonic::Request::new(ReadIndexRequest::default());
+    let caller = Caller { address: agent.grpc_address, role: Role::Client, is_plaintext: false };
+    request.extensions_mut().insert(caller);
+    let status = PeerClient::new(routes).read_index(request).await.unwrap_err();
+    assert_eq!(status.code(), Code::PermissionDenied);
+    agent.stop().await;
+    assert_record(file.path(), &["Peer/ReadIndex", "denied", "127.0.0.1"]);
 }

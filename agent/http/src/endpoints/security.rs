@@ -76,10 +76,24 @@ async fn add_other_servers(cx: &Context, request: Request, report: &mut Security
         report.observed_seconds = report.observed_seconds.min(other.observed_seconds);
         report.server_problems.extend(other.server_problems);
     }
-    let unaudited = &report.servers_without_audit_log;
-    report.server_problems.extend((1..servers).contains(&unaudited.len()).then(|| ServerProblem {
+    report.server_problems.extend(partial_audit_log(&report.servers_without_audit_log, servers));
+}
+
+fn partial_audit_log(unaudited: &[String], servers: usize) -> Option<ServerProblem> {
+    (1..servers).contains(&unaudited.len()).then(|| ServerProblem {
         problem: format!("the audit log misses the requests to {}", unaudited.join(", ")),
         fix: "give all servers the audit block, and restart them".to_owned(),
         weakens_security: false,
-    }));
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn servers_without_an_audit_log_are_reported_only_if_another_has_one() {
+        let names = ["a", "b", "c"].map(String::from);
+        let [none, some, all] = [0, 2, 3].map(|it| super::partial_audit_log(&names[..it], 3));
+        assert_eq!(some.unwrap().problem, "the audit log misses the requests to a, b");
+        assert_eq!([none, all], [None, None]);
+    }
 }

@@ -21,11 +21,23 @@ pub(super) struct Output {
     config: AuditSink,
     data_dir: Option<PathBuf>,
     file: Option<Box<dyn Write + Send>>,
+    disk_space: fn(&Path) -> io::Result<[u64; 2]>,
+}
+
+/// Returns the free and the total bytes of the disk with `path`.
+fn disk_space(path: &Path) -> io::Result<[u64; 2]> {
+    let disk = statvfs(path)?;
+    Ok([disk.blocks_available(), disk.blocks()].map(|it| it * disk.fragment_size()))
 }
 
 impl Output {
     pub(super) fn new(config: &AuditSink, data_dir: Option<&Path>) -> Self {
-        Self { config: config.clone(), data_dir: data_dir.map(Path::to_owned), file: None }
+        Self {
+            config: config.clone(),
+            data_dir: data_dir.map(Path::to_owned),
+            file: None,
+            disk_space,
+        }
     }
 
     /// Fails if the path is wrong. A full disk and a pipe without a reader are temporary.
@@ -59,9 +71,7 @@ impl Output {
         let Some(shared) = self.data_dir.as_deref().filter(|it| device(it) == device(path)) else {
             return Ok(());
         };
-        let disk = statvfs(shared)?;
-        let [free, size] =
-            [disk.blocks_available(), disk.blocks()].map(|it| it * disk.fragment_size());
+        let [free, size] = (self.disk_space)(shared)?;
         let reserve = MAX_RESERVE_BYTES.min(size / RESERVE_DIVISOR);
         match free < reserve {
             true => Err(io::Error::other(format!(
@@ -88,5 +98,28 @@ impl Write for Output {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sink_leaves_a_reserve_on_the_disk_of_the_data_dir() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit.json");
+        let mut sink = AuditSink { path: Some(path.clone()), mode: 0o600, ..<_>::default() };
+        sink.rotation.every = std::time::Duration::MAX;
+        let mut output = Output::new(&sink, Some(dir.path()));
+        output.disk_space = |_| Ok([255 << 20, 1 << 30]);
+        assert!(output.write_all(b"a\n").unwrap_err().to_string().contains("256 MiB"));
+        output.disk_space = |_| Ok([256 << 20, 1 << 30]);
+        output.write_all(b"b\n").unwrap();
+        output.disk_space = |_| Ok([1 << 30, 1 << 40]);
+        assert!(output.write_all(b"c\n").unwrap_err().to_string().contains("2048 MiB"));
+        output.data_dir = None;
+        output.write_all(b"d\n").unwrap();
+        assert_eq!(fs::read_to_string(path).unwrap(), "b\nd\n");
     }
 }

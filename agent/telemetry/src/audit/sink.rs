@@ -16,6 +16,8 @@ use super::record::Origin;
 use crate::metrics::AUDIT_DROPPED;
 
 pub(super) const MAX_QUEUED_BYTES: usize = 16 << 20;
+/// Buffers up to this size are reused, because a new one costs copies and page faults.
+const MAX_SPARE_BYTES: usize = 1 << 20;
 /// A thread switch for each record would cost more than the record.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 const LOSS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -139,10 +141,13 @@ impl Shared {
 
     fn run(&self, origin: &Origin, mut output: impl Write) {
         let (mut report_at, mut warn_at) = (Instant::now(), Instant::now());
-        while let Some(lines) = self.next_batch() {
+        let mut lines = Vec::new();
+        while self.take_batch(&mut lines) {
             if let lost @ 1.. = self.write(&mut output, &lines) {
                 self.lock().count_loss("write_failed", lost);
             }
+            lines.clear();
+            lines.shrink_to(MAX_SPARE_BYTES);
             let now = Instant::now();
             if now >= report_at && self.report_losses(origin, &mut output) {
                 report_at = now + LOSS_REPORT_INTERVAL;
@@ -164,15 +169,16 @@ impl Shared {
         }
     }
 
-    /// Returns `None` once the sink is closed.
-    fn next_batch(&self) -> Option<Vec<u8>> {
+    /// Swaps the queue with the empty buffer `lines`. Returns false once the sink is closed.
+    fn take_batch(&self, lines: &mut Vec<u8>) -> bool {
         let woken = self.changed.wait_while(self.lock(), |it| {
             it.is_idle = !it.has_work() && !it.is_closed;
             it.is_idle
         });
         let mut state = woken.unwrap_or_else(PoisonError::into_inner);
         state.writing_since = Some(Instant::now());
-        Some(std::mem::take(&mut state.lines)).filter(|it| !it.is_empty() || !state.is_closed)
+        std::mem::swap(&mut state.lines, lines);
+        !lines.is_empty() || !state.is_closed
     }
 
     /// Returns whether there were any.

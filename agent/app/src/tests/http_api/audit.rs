@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 
 use super::{
     ROUTES, TestAgent, api,
-    forward::ServerClientPair,
+    forward::{ServerClientPair, send},
     login::{generate_signing_key, sign_jwt},
 };
 use crate::Running;
@@ -261,4 +261,16 @@ async fn writes_continue_with_a_full_disk_and_doctor_reports_it() {
         "{problem}"
     );
     agent.stop().await;
+}
+
+#[tokio::test]
+async fn client_agent_records_a_denied_transaction() {
+    let mut file = AuditFile::new();
+    let deny = |it: &mut RuntimeConfig| (it.acl.enabled, it.acl.default_allow) = (true, false);
+    let pair = ServerClientPair::start_with(deny, |it| file.configure(it)).await;
+    let body = r#"[{"KV": {"Verb": "set", "Key": "a"}}]"#;
+    pair.until(async || send(&pair.client, "PUT /v1/txn", &[], body).await.status == 409).await;
+    let record = file.take(&pair.client).pop().unwrap();
+    assert_eq!([&record["operation"], &record["result"]], ["PUT /v1/txn", "denied"]);
+    pair.stop().await;
 }

@@ -1,15 +1,17 @@
 //! Stores the registering token in alias checks, which read other nodes with its permissions.
+//! An alias of a local service is authorized at its registration.
 
 use lictor_api::{
-    Secret,
+    Secret, ServiceName,
     types::{
         acl::ANONYMOUS_SECRET,
         agent::{CheckDefinition, ServiceDefinition},
+        security::{Rule, Violation},
     },
 };
-use lictor_core::acl::{Caller, Principal};
+use lictor_core::acl::{Access, Caller, Principal};
 
-use crate::endpoints::Context;
+use crate::endpoints::{Context, HttpError};
 
 /// Returns `presented`, or else the default or anonymous token. The result is empty if no ACL token
 /// determines the caller's permissions.
@@ -35,4 +37,39 @@ pub(super) fn set_in_service(service: &mut ServiceDefinition, token: &Secret) {
         let token = if sidecar.token.is_empty() { token.clone() } else { sidecar.token.clone() };
         set_in_service(sidecar, &token);
     }
+}
+
+/// Applies the rule `alias-checks` to a service and its sidecar. Both may alias that service.
+pub(super) fn authorize_service(
+    cx: &Context,
+    service: &ServiceDefinition,
+) -> Result<(), HttpError> {
+    let own = if service.id.is_empty() { service.name.as_str() } else { service.id.as_str() };
+    let sidecar = service.connect.as_ref().and_then(|it| it.sidecar_service.as_deref());
+    let checks =
+        [service].into_iter().chain(sidecar).flat_map(|it| it.check.iter().chain(&it.checks));
+    checks.filter(|it| it.alias_service.as_str() != own).try_for_each(|it| authorize_check(cx, it))
+}
+
+pub(super) fn authorize_check(cx: &Context, check: &CheckDefinition) -> Result<(), HttpError> {
+    let (agent, node, id) = (&cx.agent, &check.alias_node, check.alias_service.as_str());
+    let is_local = node.is_empty() || node.eq_ignore_ascii_case(&agent.local.node().name);
+    if id.is_empty() || !is_local {
+        return Ok(());
+    }
+    // A missing instance counts as the service whose default ID this is.
+    let name = match agent.local.snapshot().service(id) {
+        Some(aliased) => aliased.service.service.clone(),
+        None => ServiceName::from(id),
+    };
+    if cx.authorize(&Access::read_service(&name)).is_ok() {
+        return Ok(());
+    }
+    let problem = format!("an alias check reveals the health of the instance {id:?}");
+    let found = agent.store.snapshot().cluster.security.violation(Rule::AliasChecks, "", problem);
+    let is_enforced = match agent.server() {
+        Some(_) => found.is_enforced,
+        None => agent.forwarder.restricts_aliases(),
+    };
+    cx.enforce(|_| vec![Violation { is_enforced, ..found }])
 }
