@@ -693,6 +693,9 @@ meshGateway:
     # Creates a PodDisruptionBudget if the gateway is autoscaled or has several replicas. Turn it off if you have
     # your own, because Kubernetes never evicts a pod with two budgets.
     enabled: true
+  # Networks that may connect, such as 10.0.0.0/8. If empty, all may. Include the local pods, and preserve client
+  # addresses with `externalTrafficPolicy: Local` in service.additionalSpec.
+  sourceCIDRs: []
   # The address at which other datacenters reach the gateway.
   wanAddress:
     # Service follows the gateway's Service: its load balancer, its node port or its cluster IP. NodeIP and NodeName use

@@ -47,6 +47,7 @@ use crate::{
         drain::Drain,
         race::{BoxFuture, first_completed},
     },
+    pem_file::KeyDirectories,
     pod::annotations,
 };
 
@@ -80,6 +81,10 @@ impl Sidecar {
                 Upstreams::Annotations(file) => annotations::initial_upstreams(file),
             };
             Arc::new(State {
+                key_directories: match &config.source {
+                    Source::Servers(servers) => KeyDirectories::new(&servers.key_directories),
+                    Source::Static(_) => KeyDirectories::default(),
+                },
                 failures: Arc::clone(&failures),
                 replaced: replaced.clone(),
                 others: others.iter().map(|(state, _)| Arc::clone(state)).collect(),

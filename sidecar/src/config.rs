@@ -5,10 +5,10 @@
 //! read for every request, because they are rotated. The annotations file is read whenever it
 //! changes.
 
-use std::{fmt, net::SocketAddr, path::PathBuf, str::FromStr, time::Duration};
+use std::{fmt, net::SocketAddr, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
 
 use http::{Uri, uri::InvalidUri};
-use lictor_api::upstream::Upstream;
+use lictor_api::{network::Network, upstream::Upstream};
 
 use crate::{
     metrics::Metrics,
@@ -67,7 +67,7 @@ pub struct Servers {
     pub state_file: Option<StateFile>,
     /// Whether the agent may not know the proxy until the servers are back.
     pub registers_later: bool,
-    /// The directories from which a terminating gateway may read private keys.
+    /// The directories from which a gateway may read private keys.
     pub key_directories: Box<[String]>,
 }
 
@@ -245,6 +245,8 @@ pub struct Limits {
     pub accepts_while_draining: bool,
     /// Whether handshakes with other sidecars offer a post-quantum key exchange. Default true.
     pub post_quantum: bool,
+    /// The networks that may connect to a mesh gateway. Empty, the default, allows all.
+    pub source_cidrs: Arc<[Network]>,
 }
 
 impl Default for Limits {
@@ -260,6 +262,7 @@ impl Default for Limits {
             shutdown_delay: Duration::ZERO,
             accepts_while_draining: false,
             post_quantum: true,
+            source_cidrs: Arc::default(),
         }
     }
 }

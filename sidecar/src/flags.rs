@@ -35,6 +35,7 @@ use lictor_api::{
         POD_ADMIN_PORT, POD_FILES, POD_METRICS_PORT, POD_PROXY_PORT, POD_STATE,
     },
     error::refusal,
+    network::Network,
     upstream::{self, Upstream},
 };
 use lictor_runtime::memory::memory_bytes;
@@ -182,10 +183,13 @@ struct ProxyFlags {
     /// none [default: $STATE_DIRECTORY; in a pod /var/run/lictor-state]
     #[arg(long, env = "LICTOR_STATE_DIR", value_name = "DIR")]
     state_dir: Option<String>,
-    /// Directory that may hold the key files of a terminating gateway's links; repeatable [default:
+    /// Directory that may hold a gateway's key files; repeatable [default:
     /// any; under the strict profile /consul/userconfig]
     #[arg(long, env = "LICTOR_KEY_DIRECTORY", value_name = "DIR", value_parser = parse_key_directory)]
     key_directory: Vec<String>,
+    /// Networks that may connect to a mesh gateway, separated by commas [default: all]
+    #[arg(long, env = "LICTOR_SOURCE_CIDRS", value_name = "CIDR", value_delimiter = ',')]
+    source_cidrs: Vec<Network>,
     /// Time that a gateway keeps accepting connections after SIGTERM, before the drain; has no
     /// effect on a sidecar [default: 0s]
     #[arg(long, env = ENV_SHUTDOWN_DELAY, value_name = "DURATION")]
@@ -295,6 +299,7 @@ impl Flags {
             max_handshakes: self.proxy.max_handshakes,
             max_handshakes_per_source: self.proxy.max_handshakes_per_source.unwrap_or(per_source),
             post_quantum: self.proxy.post_quantum,
+            source_cidrs: self.proxy.source_cidrs.as_slice().into(),
             ..Limits::default()
         };
         if let Some(Command::Static(flags)) = self.command {

@@ -114,7 +114,7 @@ impl Gateway {
             settings: Arc::default(),
             identities: state.certs.current().subscribe(),
             listener_leaves: state.listener_leaf.subscribe(),
-            certificates: Certificates::default(),
+            certificates: Certificates::new(state.key_directories.clone()),
             tls: TlsBuilder::new(limits.post_quantum),
             policies: Arc::new(Policies {
                 jwt_providers: JwtProviders::new(&[], None, &connector),

@@ -3,6 +3,8 @@
 use std::{
     fs::{self, File},
     io::{self, Read as _},
+    path::{Component, Path},
+    sync::Arc,
 };
 
 use lictor_api::{error::chain, text_file};
@@ -10,6 +12,32 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// The values of `-key-directory`. An empty list allows all paths.
+///
+/// The servers check them too, but older servers and client agents drop the list, and a saved
+/// configuration can predate it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KeyDirectories(Arc<[String]>);
+
+impl KeyDirectories {
+    pub(crate) fn new(directories: &[String]) -> Self {
+        Self(directories.into())
+    }
+
+    pub(crate) fn check(&self, file: &str) -> Result<(), String> {
+        let path = Path::new(file);
+        let is_inside = path.components().all(|it| it != Component::ParentDir)
+            && self.0.iter().any(|it| path.starts_with(it));
+        if self.0.is_empty() || is_inside {
+            return Ok(());
+        }
+        Err(format!(
+            "the key file {file:?} is not in a key directory; move it, or add its directory with \
+             -key-directory"
+        ))
+    }
+}
 
 /// Reads a file, and blocks meanwhile. The comments of a CA bundle may have any encoding.
 pub(crate) fn read(path: &str) -> io::Result<String> {

@@ -92,7 +92,8 @@ impl LinkedServices {
             let tls = linked.tls.as_ref().map(|settings| {
                 Arc::clone(shared_tls.entry(tls_key(settings)).or_insert_with_key(|key| {
                     let known = table.tls.get(key).cloned();
-                    known.unwrap_or_else(|| Arc::new(OriginTls::new(settings.clone())))
+                    let directories = &self.gateway.state.key_directories;
+                    known.unwrap_or_else(|| Arc::new(OriginTls::new(settings.clone(), directories)))
                 }))
             });
             tls_by_service.extend(tls.clone().map(|tls| (linked_service.clone(), tls)));

@@ -53,6 +53,14 @@ fn variable<'a>(pod: &'a Value, name: &str) -> &'a Value {
 
 #[test]
 #[ignore = "needs helm"]
+fn mesh_gateway_gets_its_source_networks() {
+    let render = render("meshGateway: {enabled: true, sourceCIDRs: [10.0.0.0/8, 'fd00::/8']}");
+    let pod = pod_template(&render, "mesh-gateway");
+    assert_eq!(variable(&pod, "LICTOR_SOURCE_CIDRS"), "10.0.0.0/8,fd00::/8");
+}
+
+#[test]
+#[ignore = "needs helm"]
 fn pods_have_the_form_that_the_operator_registers() {
     let render = render(
         "

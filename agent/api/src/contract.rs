@@ -30,6 +30,9 @@ pub const RESTART_REQUIRED_HEADER: &str = "x-lictor-restart-required";
 /// Name and ID of the service that the leader registers for each server. DNS uses its instances as
 /// name servers, and anti-entropy skips it.
 pub const CONSUL_SERVICE: &str = "consul";
+/// Node metadata with the names in a server's certificates, separated by commas. The prefix is
+/// reserved, so `node_meta` cannot set it.
+pub const META_SERVER_NAMES: &str = "consul-server-names";
 /// Gossip tag with the agent's role: [`ROLE_SERVER`] or [`ROLE_CLIENT`].
 pub const TAG_ROLE: &str = "role";
 /// Value of [`TAG_ROLE`] for a server.

@@ -307,6 +307,17 @@ impl BackgroundTasks {
                 check_states::save_on_change(results.clone(), data_dir.clone(), until)
             });
         }
+        if agent.server().is_some() {
+            // The first sync would otherwise remove the published names.
+            agent.publish_server_names();
+            let agent = agent.clone();
+            self.spawn_restartable("server_names", move |until| {
+                let agent = agent.clone();
+                async move {
+                    until.run_until_cancelled(agent.maintain_server_names()).await;
+                }
+            });
+        }
         let (registrar, store) = (Arc::new(registrar), agent.store.clone());
         let (leaving, lan) = (agent.leaving.clone(), agent.pools.lan.clone());
         // Safe to restart after a panic: the task immediately runs a full sync with the catalog.

@@ -419,7 +419,7 @@ pub async fn sync(
     scope: &SyncScope,
     written: &mut RecentWrites,
 ) -> Result<SyncResult, RegisterError> {
-    let (table, node, now) = (local.snapshot(), local.node(), Instant::now());
+    let (table, node, now) = (local.snapshot(), local.node_with_server_names(), Instant::now());
     lictor_runtime::failpoint::panic_if_armed("anti_entropy", node.name.as_ref());
     let steps = plan(&table, &node, written.overlay(&store.snapshot().catalog, now), scope, now);
     let apply = async |step: SyncStep| {

@@ -12,7 +12,7 @@ use lictor_core::{
     feature_level::SECURITY_PROFILE_LEVEL,
     state::{State, Topic},
 };
-use lictor_server::Server;
+use lictor_server::{Server, ca::gateway_names::own_names};
 use tokio::time::{sleep, timeout};
 
 use crate::Agent;
@@ -31,6 +31,34 @@ impl Agent {
                 Ok(()) = reloaded.changed() => {}
             }
         }
+    }
+
+    /// Keeps this server's certificate names in the catalog under [`Rule::ServerNames`]. Never returns.
+    pub async fn maintain_server_names(&self) {
+        let mut reloaded = self.reloaded.subscribe();
+        loop {
+            let is_enforced = self.publish_server_names();
+            let switched = self.store.wait_for(|state, topics| {
+                topics.add(Topic::Replication);
+                (state.cluster.security.enforces(Rule::ServerNames) != is_enforced).then_some(())
+            });
+            tokio::select! {
+                _ = switched => {}
+                Ok(()) = reloaded.changed() => {}
+            }
+        }
+    }
+
+    /// Returns whether the stored profile enforces the rule.
+    pub fn publish_server_names(&self) -> bool {
+        let config = self.config.load();
+        let is_enforced = self.store.snapshot().cluster.security.enforces(Rule::ServerNames);
+        // After a restart, the stored profile can lag behind the configuration.
+        let is_wanted = config.security.as_ref().is_some_and(|it| it.enforces(Rule::ServerNames));
+        let names =
+            if is_enforced || is_wanted { own_names(&config, &self.tls) } else { Vec::new() };
+        self.local.set_server_names(&names);
+        is_enforced
     }
 
     /// The chart gives all servers one file, and omits the block for the profile `consul`.

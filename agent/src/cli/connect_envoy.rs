@@ -155,6 +155,10 @@ impl EnvoyCommand {
             !self.bootstrap || self.gateway_flags.key_directory.is_empty(),
             "A bootstrap file contains no key directories. Pass --key-directory to lictor-sidecar."
         );
+        ensure!(
+            !self.bootstrap || self.gateway_flags.source_cidrs.is_empty(),
+            "A bootstrap file contains no source networks. Pass --source-cidrs to lictor-sidecar."
+        );
         let is_gateway = self.gateway_flags.kind().is_some();
         if is_gateway {
             let sidecar_for = non_empty_flag(&self.sidecar_for);

@@ -23,7 +23,7 @@ use lictor_cli::{Subcommand, api_flags::ApiFlags, log_level, output};
 use lictor_config::runtime::Log;
 use lictor_sidecar::{
     config::{
-        Config, Credential, ServerAddress, ServerTls, Servers, Source, Subject, TrustedCas,
+        Config, Credential, Limits, ServerAddress, ServerTls, Servers, Source, Subject, TrustedCas,
         Upstreams,
     },
     metrics::Metrics,
@@ -230,7 +230,10 @@ impl ProxyCommand {
             local_app: self.service_addr,
             admin: self.admin_bind,
             metrics: self.metrics_bind.map(|address| (address, metrics)),
-            limits: self.restart.apply(self.limits.limits()),
+            limits: Limits {
+                source_cidrs: self.gateway_flags.source_cidrs.as_slice().into(),
+                ..self.restart.apply(self.limits.limits())
+            },
         };
         Ok((config, registration))
     }

@@ -202,6 +202,9 @@ lictor's prefix, so they also work with connectInject.consulAnnotations=false. *
 {{- $_ := set $variables $name $value }}
 {{- end }}
 {{- end }}
+{{- with (index . 1).sourceCIDRs }}
+{{- $_ := set $variables "LICTOR_SOURCE_CIDRS" (join "," .) }}
+{{- end }}
 {{- range $name, $field := dict "POD_NAME" "metadata.name" "POD_NAMESPACE" "metadata.namespace" "POD_UID" "metadata.uid" "POD_IP" "status.podIP" "NODE_NAME" "spec.nodeName" }}
 - {name: {{ $name }}, valueFrom: {fieldRef: {fieldPath: {{ $field }}}}}
 {{- end }}

@@ -146,6 +146,15 @@ impl Supervisor {
     }
 
     async fn reconcile_gateway(&mut self, snapshot: &Snapshot) -> GatewayStatus {
+        let sni_listener = snapshot.gateway.as_ref().and_then(|it| it.sni_listener.as_ref());
+        let is_other_kind = snapshot.policy.is_some()
+            && snapshot.withdrawal.is_none()
+            && sni_listener.is_none_or(|it| it.terminates_tls);
+        if is_other_kind && !self.inbound.limits.source_cidrs.is_empty() {
+            (self.gateway, self.sni_gateway) = (None, None);
+            let error = "--source-cidrs requires a mesh gateway; remove the flag".to_owned();
+            return GatewayStatus { listener_error: Some(error), ..GatewayStatus::default() };
+        }
         let (Some(settings), None) = (&snapshot.gateway, &snapshot.withdrawal) else {
             (self.gateway, self.sni_gateway) = (None, None);
             return GatewayStatus::default();

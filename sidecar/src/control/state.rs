@@ -31,6 +31,7 @@ use crate::{
     authorization::key_health::KeyHealth,
     control::snapshot::Snapshot,
     net::dial::DnsCache,
+    pem_file::KeyDirectories,
     policy::Policy,
     target::{Bind, UpstreamKey},
     telemetry::Telemetry,
@@ -47,6 +48,7 @@ pub(crate) struct State {
     pub(crate) certs: Certs,
     /// Whether mesh handshakes offer a post-quantum key exchange.
     pub(crate) post_quantum: bool,
+    pub(crate) key_directories: KeyDirectories,
     /// The mesh certificate with the host names of an ingress gateway.
     pub(crate) listener_leaf: watch::Sender<Option<Leaf>>,
     /// The certificates for the saved state, by slot. A gateway shares them with its linked services.
@@ -131,6 +133,7 @@ impl State {
         Self {
             started: Instant::now(),
             certs: Certs::new(post_quantum),
+            key_directories: KeyDirectories::default(),
             post_quantum,
             listener_leaf: watch::Sender::default(),
             issued: watch::Sender::default(),

@@ -25,7 +25,7 @@ use super::{
 use crate::{
     access_log::failures::{FailedPeer, Failures},
     outcome::{Class, Outcome, Side},
-    pem_file,
+    pem_file::{self, KeyDirectories},
 };
 
 /// A certificate with its key, and the names that it is valid for.
@@ -42,6 +42,7 @@ pub(super) struct Certificate {
 pub(super) struct Certificates {
     by_id: BTreeMap<String, Loaded>,
     has_files: bool,
+    key_directories: KeyDirectories,
 }
 
 #[derive(Default)]
@@ -77,6 +78,10 @@ impl PartialEq for Input {
 }
 
 impl Certificates {
+    pub(super) fn new(key_directories: KeyDirectories) -> Self {
+        Self { key_directories, ..Self::default() }
+    }
+
     /// Loads the new and changed certificates, and reports their problems. Returns whether any
     /// certificate in use has changed.
     pub(super) async fn update(
@@ -94,7 +99,15 @@ impl Certificates {
             let input = match source {
                 Some(Source::Mesh(_)) => mesh_key.cloned().map(Input::Mesh),
                 Some(Source::Inline(pair)) => Some(Input::Pem(pair.clone())),
-                Some(Source::Files(files)) => Some(read_files(files.clone()).await),
+                Some(Source::Files(files)) => {
+                    Some(read_files(files.clone(), &self.key_directories).await)
+                }
+                Some(Source::Refusal(reason)) => {
+                    // The key in use may come from the refused file.
+                    has_changed |= loaded.served.take().is_some();
+                    loaded.defect = None;
+                    Some(Input::Unreadable(reason.clone()))
+                }
                 None => Some(Input::Unreadable("its kind needs a newer gateway".to_owned())),
             };
             let is_due = loaded.retry_at.is_some_and(|it| it < ASN1Time::now())
@@ -263,7 +276,10 @@ impl Certificate {
     }
 }
 
-async fn read_files(files: v1::KeyPairFiles) -> Input {
+async fn read_files(files: v1::KeyPairFiles, directories: &KeyDirectories) -> Input {
+    if let Err(reason) = directories.check(&files.private_key_path) {
+        return Input::Unreadable(reason);
+    }
     let read = |path: &str| pem_file::read(path).map_err(|error| format!("{path:?}: {error}"));
     let pair = tokio::task::spawn_blocking(move || {
         let certificate_pem = read(&files.certificate_path)?;
@@ -315,6 +331,23 @@ mod tests {
                 [is_loaded; 2],
                 "{host}"
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn refused_key_files_are_not_served() {
+        let mut certificates = Certificates::new(KeyDirectories::new(&["/keys".to_owned()]));
+        let (mut wanted, failures) = (issue("shop.test"), Failures::default());
+        assert!(certificates.update(&wanted, None, Vec::new, &failures).await);
+        let files = v1::KeyPairFiles { private_key_path: "/other/key".into(), ..<_>::default() };
+        for (source, problem) in [
+            (Source::Refusal("key-files".into()), "key-files"),
+            (Source::Files(files), "-key-directory"),
+        ] {
+            wanted[0].source = Some(source);
+            certificates.update(&wanted, None, Vec::new, &failures).await;
+            assert!(certificates.get("shop").is_none());
+            assert!(certificates.first_problem().unwrap().contains(problem));
         }
     }
 

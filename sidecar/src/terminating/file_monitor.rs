@@ -99,6 +99,19 @@ mod tests {
     use crate::control::problems;
 
     #[tokio::test]
+    async fn key_outside_the_key_directories_is_refused() {
+        let directories = crate::pem_file::KeyDirectories::new(&["/keys".to_owned()]);
+        for (path, is_refused) in
+            [("/keys/a", false), ("/keys2/a", true), ("/keys/../a", true), ("keys/a", true)]
+        {
+            let client = Some(v1::KeyPairFiles { private_key_path: path.into(), ..<_>::default() });
+            let tls = OriginTls::new(v1::OriginTls { client, ..<_>::default() }, &directories);
+            let error = tls.check_files().await.unwrap_err();
+            assert_eq!(error.contains("-key-directory"), is_refused, "{path}: {error}");
+        }
+    }
+
+    #[tokio::test]
     async fn ca_file_expires_with_its_last_certificate() {
         let (state, file) =
             (State::new(Vec::new(), false), tempfile::NamedTempFile::new().unwrap());
@@ -111,7 +124,8 @@ mod tests {
             std::fs::write(&file, years.map(certificate).concat()).unwrap();
             let settings =
                 v1::OriginTls { ca_path: file.path().display().to_string(), ..<_>::default() };
-            check(&[("db".to_owned(), Arc::new(OriginTls::new(settings)))].into(), &state).await;
+            let tls = OriginTls::new(settings, &state.key_directories);
+            check(&[("db".to_owned(), Arc::new(tls))].into(), &state).await;
             let is_it = |it: &ReportedProblem| {
                 it.code() == Code::CertificateUnusable && it.upstream == "db"
             };

@@ -250,6 +250,24 @@ async fn one_service_or_address_cannot_use_all_connections() {
 }
 
 #[tokio::test]
+async fn admits_only_the_source_networks() {
+    let backends = vec![backend("db.test", "sources-db", &[start_echo_server().await])];
+    let source_cidrs = ["127.0.0.2/32"].iter().map(|it| it.parse().unwrap()).collect();
+    let limits = Limits { source_cidrs, ..Limits::default() };
+    let gateway = Gateway::start("sources-gateway", backends, limits).await;
+    let connect_from = |last: u8| {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind((Ipv4Addr::new(127, 0, 0, last), 0).into()).unwrap();
+        socket.connect(gateway.address)
+    };
+    round_trip(&mut connect_from(2).await.unwrap(), &client_hello("db.test")).await;
+    let mut unlisted = connect_from(3).await.unwrap();
+    assert_eq!(timeout(TEST_TIMEOUT, unlisted.read(&mut [0])).await.unwrap().unwrap(), 0);
+    assert!(!gateway.reaches("db.test").await);
+    gateway.expect_closed("inbound", "sources-gateway", "denied", 2).await;
+}
+
+#[tokio::test]
 async fn fails_over_and_isolates_a_failing_service() {
     let (dead, echo) = (unused_address(), start_echo_server().await);
     let backends = vec![

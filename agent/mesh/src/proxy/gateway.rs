@@ -190,6 +190,8 @@ fn add_routes(
         normalization: Some(request_normalization(entries)),
         ..v1::Gateway::default()
     };
+    let used = &mut gateway.settings.certificates;
+    certificates::restrict_key_files(state, service, options.key_directories, used);
     gateway.virtual_hosts = virtual_hosts;
     Backends::Routed(backends, guards)
 }

@@ -7,7 +7,7 @@ use lictor_api::{
     mesh::v1,
     types::{
         catalog::NodeService,
-        config_entry::{ConfigEntry, LinkedService, ListenerClients, ext_authz::EXT_AUTHZ},
+        config_entry::{ConfigEntry, ListenerClients, ext_authz::EXT_AUTHZ},
         security::{Rule, Violation},
     },
 };
@@ -38,8 +38,23 @@ pub(super) fn check_entry(state: &State, entry: &ConfigEntry) -> Vec<Violation> 
         }
         ConfigEntry::TerminatingGateway(gateway) => {
             let links = gateway.services.iter();
-            conditional
-                .extend(links.filter_map(|it| check_key_file(state, &gateway.name, it, &[])));
+            conditional.extend(
+                links.filter_map(|it| check_key_file(state, &gateway.name, &it.key_file, &[])),
+            );
+        }
+        ConfigEntry::ApiGateway(gateway) => {
+            for used in gateway.listeners.iter().flat_map(|it| &it.tls.certificates) {
+                let stored = state.config_entries.get(&used.kind, &used.name);
+                if let Some(ConfigEntry::FileSystemCertificate(files)) = stored.map(|it| &**it) {
+                    conditional.extend(check_key_file(
+                        state,
+                        &gateway.name,
+                        &files.private_key,
+                        &[],
+                    ));
+                }
+            }
+            conditional.dedup();
         }
         _ => {}
     }
@@ -102,17 +117,17 @@ pub(crate) fn restrict_trust(state: &State, listeners: &mut [v1::GatewayListener
 pub(crate) fn check_key_file(
     state: &State,
     gateway: &str,
-    link: &LinkedService,
+    file: &str,
     directories: &[String],
 ) -> Option<Violation> {
-    let (file, path) = (&link.key_file, Path::new(&link.key_file));
+    let path = Path::new(file);
     let default = directories.is_empty().then_some(DEFAULT_KEY_DIRECTORY);
     let is_allowed = path.components().all(|it| it != Component::ParentDir)
         && directories.iter().map(String::as_str).chain(default).any(|it| path.starts_with(it));
     if file.is_empty() || is_allowed {
         return None;
     }
-    let problem = format!("KeyFile {file:?} is not in a key directory of {gateway:?}");
+    let problem = format!("the key file {file:?} is not in a key directory of {gateway:?}");
     let mut found = state.cluster.security.traffic_violation(Rule::KeyFiles, gateway, problem);
     found.is_enforced |= !directories.is_empty();
     Some(found)

@@ -1,7 +1,7 @@
 //! Collects the names that a gateway's certificate must not have, from this server's settings, the
 //! catalog and the CA.
 
-use lictor_api::contract::CONSUL_SERVICE;
+use lictor_api::contract::{CONSUL_SERVICE, META_SERVER_NAMES};
 use lictor_config::RuntimeConfig;
 use lictor_core::state::{CertificateAuthority, State};
 use lictor_mesh::gateway_names::{NameConstraints, ReservedNames, Subtree};
@@ -13,16 +13,26 @@ use x509_parser::{
 
 use super::server_tls::ListenerTls;
 
+/// Returns the configured names in this server's certificates for HTTPS and gRPC.
+pub fn own_names(config: &RuntimeConfig, tls: &ListenerTls) -> Vec<String> {
+    let mut names = tls.names_in_certificate_files();
+    names.extend(config.tls.auto_names.iter().cloned());
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
 /// Returns the reserved names. They depend on the CA's roots and on the instances of
 /// [`CONSUL_SERVICE`] in `state`.
 pub fn reserved_names(config: &RuntimeConfig, tls: &ListenerTls, state: &State) -> ReservedNames {
-    let mut servers = tls.names_in_certificate_files();
-    servers.extend(config.tls.auto_names.iter().cloned());
+    let mut servers = own_names(config, tls);
     servers.extend([config.node_name.clone(), config.advertise_addr.to_string()]);
-    // The settings of other servers are unknown here, but their certificates usually have these.
+    // A server may publish no names, but its certificates usually have its node name and addresses.
     for server in state.catalog.service_instances(CONSUL_SERVICE) {
         servers.extend([server.node.name.to_string(), server.node.address.clone()]);
         servers.extend(server.node.tagged_addresses.values().cloned());
+        let published = server.node.meta.get(META_SERVER_NAMES);
+        servers.extend(published.into_iter().flat_map(|it| it.split(',')).map(str::to_owned));
     }
     let domains = [&config.domain, &config.alt_domain];
     let ca = state.ca.as_deref();

@@ -78,6 +78,15 @@ fn static_resources_need_the_flag_under_strict() {
 }
 
 #[test]
+fn source_networks_are_rejected_where_they_have_no_effect() {
+    let check =
+        |flags: &str| command(&format!("-source-cidrs 10.0.0.0/8,::1 {flags}")).check_flags();
+    check("-bootstrap=false -gateway mesh").unwrap();
+    check("-bootstrap=false -gateway api").unwrap_err();
+    check("-gateway mesh").unwrap_err();
+}
+
+#[test]
 fn key_directory_is_rejected_where_it_has_no_effect() {
     let check = |flags: &str| command(&format!("-key-directory /keys {flags}")).check_flags();
     check("-bootstrap=false -gateway terminating").unwrap();

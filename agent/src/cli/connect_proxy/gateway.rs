@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use lictor_api::{GoDuration, client::Client, spiffe::is_service_name};
+use lictor_api::{GoDuration, client::Client, network::Network, spiffe::is_service_name};
 use lictor_cli::output;
 use lictor_sidecar::config::parse_key_directory;
 use serde_json::{Value, json};
@@ -53,10 +53,13 @@ pub(crate) struct GatewayFlags {
     /// check; 6h by default
     #[arg(long)]
     deregister_after_critical: Option<GoDuration>,
-    /// With -gateway terminating: directory that may hold the key files of links; repeatable; by
+    /// With -gateway api or terminating: directory that may hold key files; repeatable; by
     /// default any, or /consul/userconfig under the strict profile
     #[arg(long, value_parser = parse_key_directory)]
     pub(crate) key_directory: Vec<String>,
+    /// With -gateway mesh: networks that may connect, separated by commas; all by default
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) source_cidrs: Vec<Network>,
 }
 
 /// The flags that select a gateway instance. Each command declares them, because sidecars use them
@@ -93,8 +96,13 @@ impl GatewayFlags {
     /// Rejects the flags that are unsupported or that contradict each other.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(
-            self.key_directory.is_empty() || self.kind() == Some(GatewayKind::Terminating),
-            "-key-directory requires -gateway terminating"
+            self.key_directory.is_empty()
+                || matches!(self.kind(), Some(GatewayKind::Api | GatewayKind::Terminating)),
+            "-key-directory requires -gateway api or -gateway terminating"
+        );
+        ensure!(
+            self.source_cidrs.is_empty() || self.kind() == Some(GatewayKind::Mesh),
+            "-source-cidrs requires -gateway mesh"
         );
         ensure!(
             !self.mesh_gateway || self.kind() == Some(GatewayKind::Mesh),

@@ -113,20 +113,41 @@ fn convert_matches<M: Match>(specs: &[M]) -> (Vec<Encoded<v1::HttpMatch>>, Optio
     let (mut matches, mut problem) = (Vec::with_capacity(specs.len()), None);
     for spec in specs {
         problem = problem.or_else(|| spec.check_known().err());
-        let checked = spec.convert().and_then(|conditions| {
-            check_with_proxy(&v1::GatewayRoute {
-                r#match: Some(conditions.clone()),
-                matches_whole_segments: true,
-                ..v1::GatewayRoute::default()
-            })?;
-            Ok(conditions)
-        });
-        match checked {
+        match spec.convert().and_then(check_match) {
             Ok(conditions) => matches.push(Encoded(conditions)),
-            Err(other) => problem = problem.or(Some(other)),
+            Err(other) => {
+                problem = problem.or(Some(other));
+                matches.extend(spec.convert().ok().and_then(without_malformed_values).map(Encoded));
+            }
         }
     }
     (matches, problem)
+}
+
+fn check_match(conditions: v1::HttpMatch) -> Result<v1::HttpMatch, Problem> {
+    check_with_proxy(&v1::GatewayRoute {
+        r#match: Some(conditions.clone()),
+        matches_whole_segments: true,
+        ..v1::GatewayRoute::default()
+    })?;
+    Ok(conditions)
+}
+
+/// Lets a header or query parameter with a malformed value match any value. The precedence stays
+/// the same. Returns `None` without a specific path, because a typo would then fail a whole host.
+fn without_malformed_values(mut conditions: v1::HttpMatch) -> Option<v1::HttpMatch> {
+    match conditions.path.as_ref()?.comparison.as_ref()? {
+        Comparison::Exact(_) => {}
+        Comparison::Prefix(prefix) if prefix.len() > 1 => {}
+        _ => return None,
+    }
+    for field in conditions.headers.iter_mut().chain(&mut conditions.query_parameters) {
+        let alone = v1::HttpMatch { query_parameters: vec![field.clone()], ..<_>::default() };
+        if check_match(alone).is_err() {
+            field.value = None;
+        }
+    }
+    check_match(conditions).ok()
 }
 
 fn valid_actions<M>(

@@ -203,6 +203,23 @@ fn invalid_matches_and_hostnames_never_widen_a_route() {
 }
 
 #[test]
+fn a_malformed_header_value_fails_only_the_requests_of_a_specific_path() {
+    let mut cluster = Cluster::with_listeners(HTTP);
+    let headers = "headers: [{name: a, type: RegularExpression, value: '('}, {name: b, value: c}]";
+    for (name, path) in [("admin", "/admin"), ("root", "/")] {
+        let matches = format!("matches: [{{path: {{value: '{path}'}}, {headers}}}]");
+        cluster.add_route(HttpRoute, name, &format!("rules: [{{{TO_WEB}, {matches}}}]"));
+    }
+    let outputs = cluster.translate();
+    assert_eq!(route_record(&outputs, "root"), None);
+    assert_eq!(splits(&outputs, "admin"), ["500*1"]);
+    let kept = &route_record(&outputs, "admin").unwrap().rules[0].matches[0].0;
+    assert_eq!(comparison(kept.path.as_ref()), Comparison::Prefix("/admin".to_owned()));
+    assert_eq!(Vec::from_iter(kept.headers.iter().map(|it| it.value.is_some())), [false, true]);
+    assert_condition(route_conditions(&outputs, "admin"), "Accepted", "False UnsupportedValue");
+}
+
+#[test]
 fn rule_names_are_valid_traffic_labels() {
     assert_eq!(convert(HttpRoute, "").actions.0.name, "pay.shop/1");
     assert_eq!(convert(HttpRoute, "name: cart").actions.0.name, "pay.shop/cart");

@@ -7,6 +7,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use lictor_api::network::Network;
 use lictor_runtime::accept::ConnectionLimiter;
 use tokio::time::sleep;
 
@@ -37,6 +38,7 @@ pub(super) struct Dispatcher {
     /// Limits the connections that have sent no ClientHello within [`PROMPT_HELLO_TIME`].
     slow_hellos: Arc<ConnectionLimiter>,
     hello_timeout: Duration,
+    source_cidrs: Arc<[Network]>,
     routes: Routes,
 }
 
@@ -66,6 +68,7 @@ impl Dispatcher {
                 limits.max_handshakes_per_source,
             ),
             hello_timeout: limits.handshake_timeout,
+            source_cidrs: Arc::clone(&limits.source_cidrs),
             routes: match terminates_tls {
                 true => Routes::Terminating(LinkedServices::new(state, limits, drain)),
                 false => Routes::Mesh(Box::new(Passthrough::new(state, limits, drain))),
@@ -85,7 +88,7 @@ impl Dispatcher {
     }
 
     pub(super) async fn serve(self: Arc<Self>, accepted: Accepted) {
-        let read = Box::pin(self.read_server_name(&accepted)).await;
+        let read = Box::pin(self.admit(&accepted)).await;
         let name = match read {
             Ok(name) => name,
             Err(refused) => return self.refuse(accepted, &refused, None),
@@ -120,6 +123,22 @@ impl Dispatcher {
         self.refuse(accepted, &Outcome::because(Class::NoRoute, reason), Some(&name));
     }
 
+    /// Checks the client's address, and returns the server name.
+    async fn admit(&self, accepted: &Accepted) -> Result<String, Outcome> {
+        let ip = accepted.peer.ip().to_canonical();
+        let is_allowed =
+            self.source_cidrs.is_empty() || self.source_cidrs.iter().any(|it| it.contains(ip));
+        // The local agent's health check sends nothing, so it ends as a probe instead of a denial.
+        if is_allowed || accepted.stream.local_addr().is_ok_and(|it| it.ip().to_canonical() == ip) {
+            let name = self.read_server_name(accepted).await?;
+            if is_allowed {
+                return Ok(name);
+            }
+        }
+        let reason = format!("{ip} is not an allowed source; add its network to -source-cidrs");
+        Err(Outcome::because(Class::Denied, reason))
+    }
+
     async fn read_server_name(&self, accepted: &Accepted) -> Result<String, Outcome> {
         if accepted.slot.is_none() {
             let reason = "the gateway or the client's address has reached its connection limit \
@@ -151,7 +170,8 @@ impl Dispatcher {
         let service = self.state.snapshot.borrow().proxy.as_ref().map(|it| it.service.clone());
         let record = Record::open(Side::Inbound, service.unwrap_or_default(), accepted.peer);
         record.close_with_server_name(outcome, server_name, &self.state.failures);
-        if outcome.class != Class::Probe {
+        // An immediate reset could fail the TCP check of a load balancer.
+        if !matches!(outcome.class, Class::Probe | Class::Denied) {
             reset(accepted.stream);
         }
     }

@@ -29,7 +29,7 @@ use tokio::{
 };
 use x509_parser::{certificate::Validity, parse_x509_certificate};
 
-use crate::pem_file;
+use crate::pem_file::{self, KeyDirectories};
 
 /// How long the content of the files is used before they are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,6 +47,8 @@ type Loaded = Result<Arc<Option<TlsClient>>, String>;
 #[derive(Debug)]
 pub(crate) struct OriginTls {
     settings: v1::OriginTls,
+    /// Set if the key file is outside the key directories.
+    refusal: Option<String>,
     files: Mutex<Files>,
 }
 
@@ -79,8 +81,10 @@ pub(super) struct TlsClient {
 }
 
 impl OriginTls {
-    pub(crate) fn new(settings: v1::OriginTls) -> Self {
-        Self { settings, files: Mutex::default() }
+    pub(crate) fn new(settings: v1::OriginTls, directories: &KeyDirectories) -> Self {
+        let refusal =
+            settings.client.as_ref().and_then(|it| directories.check(&it.private_key_path).err());
+        Self { settings, refusal, files: Mutex::default() }
     }
 
     /// Returns the paths of the CAs, and of the client certificate and its key.
@@ -97,6 +101,9 @@ impl OriginTls {
 
     /// Returns the current client. Its address changes only if the files have changed.
     pub(super) async fn client(&self) -> Loaded {
+        if let Some(refusal) = &self.refusal {
+            return Err(refusal.clone());
+        }
         let mut files = self.files.lock().await;
         let previous = match &files.cached {
             Some((loaded, expiry)) if Instant::now() < *expiry => return loaded.clone(),

@@ -106,6 +106,40 @@ async fn certificate_has_the_names_that_the_stream_announces() {
 }
 
 #[tokio::test]
+async fn certificate_omits_the_published_names_of_other_servers() {
+    use lictor_api::{contract::META_SERVER_NAMES, types::security};
+    use lictor_core::state::Topic;
+    let other = TestAgent::start_with(|config| {
+        config.tls.auto_names = vec!["a.test".to_owned(), "b.test".to_owned()];
+    })
+    .await;
+    let strict =
+        security::SecuritySettings { profile: security::Profile::Strict, ..<_>::default() };
+    let supported = other.running.agent().store.wait_for(|state, topics| {
+        topics.add(Topic::Replication);
+        Server::needs_security_profile(state, &strict).then_some(())
+    });
+    supported.await;
+    other.raft_server().propose(Command::SetSecurityProfile(strict)).await.unwrap();
+    let published = other.running.agent().store.wait_for(|state, topics| {
+        topics.add(Topic::Nodes);
+        state.catalog.nodes().find_map(|it| it.meta.get(META_SERVER_NAMES).cloned())
+    });
+    let names = tokio::time::timeout(std::time::Duration::from_secs(10), published).await.unwrap();
+    other.stop().await;
+
+    let (agent, key) = (TestAgent::start().await, KeyPair::generate().unwrap());
+    let node = json!({"Node": "other", "Address": "10.0.0.2",
+        "NodeMeta": {META_SERVER_NAMES: names}, "Service": {"ID": "consul", "Service": "consul"}});
+    let register = Command::Register(Box::new(wire::from_value(node).unwrap()));
+    agent.raft_server().propose(register).await.unwrap();
+    agent.store_ingress(true, &["a.test", "b.test", "c.test"]).await;
+    let expected = ["*.ingress.consul", "*.ingress.dc1.consul", "c.test"];
+    assert_eq!(dns_names(&agent.sign_gateway(&key, true).await), expected);
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn gateway_certificate_is_rejected_as_a_server() {
     let (agent, key) = (TestAgent::start().await, KeyPair::generate().unwrap());
     let hosts = ["shop.test", "192.0.2.7", "server.dc1.consul", "*.dc2.consul", "localhost:8080"];

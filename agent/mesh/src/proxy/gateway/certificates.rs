@@ -10,7 +10,10 @@ use lictor_api::{
 };
 use lictor_core::state::{ConfigEntries, State};
 
-use crate::gateway::{MESH_CERTIFICATE, kubernetes::secret_of};
+use crate::{
+    gateway::{MESH_CERTIFICATE, kubernetes::secret_of},
+    security::settings::check_key_file,
+};
 
 /// Returns the certificates of `listeners`, sorted by ID. Compiling the listeners has already added
 /// them to the watch set.
@@ -29,6 +32,22 @@ pub(super) fn referenced_by(
         Some(v1::GatewayCertificate { id: id.to_owned(), source: Some(source?) })
     };
     ids.into_iter().filter_map(certificate).collect()
+}
+
+/// Replaces the paths outside the gateway's key directories with a refusal.
+pub(super) fn restrict_key_files(
+    state: &State,
+    gateway: &str,
+    directories: &[String],
+    certificates: &mut [v1::GatewayCertificate],
+) {
+    for certificate in certificates {
+        let Some(Source::Files(files)) = &certificate.source else { continue };
+        let violation = check_key_file(state, gateway, &files.private_key_path, directories);
+        if let Some(violation) = violation.filter(|it| it.is_enforced) {
+            certificate.source = Some(Source::Refusal(violation.to_string()));
+        }
+    }
 }
 
 fn find_secret(state: &State, cluster: &str, id: &str) -> Option<Source> {

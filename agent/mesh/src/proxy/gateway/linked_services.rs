@@ -72,7 +72,8 @@ pub(super) fn compile(
         let Some(listing) = named.or(wildcard) else { continue };
         let settings = check_link(state, name, options.viewer, served).and_then(|()| {
             let tls = origin_tls(listing)?;
-            let violation = check_key_file(state, gateway, listing, options.key_directories);
+            let violation =
+                check_key_file(state, gateway, &listing.key_file, options.key_directories);
             if let Some(violation) = violation.filter(|it| it.is_enforced) {
                 return Err(violation.to_string());
             }
