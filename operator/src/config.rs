@@ -170,6 +170,8 @@ pub struct Servers {
     pub federated: bool,
     /// Whether the operator creates the Secret that the servers use to authenticate each other.
     pub make_keys: bool,
+    /// Name of the Secret to create with the servers' encryption key.
+    pub encryption_key_secret: Option<String>,
 }
 
 /// Admission webhook settings.

@@ -1,5 +1,7 @@
 //! Checks `global.profile`.
 
+use serde_json::json;
+
 use crate::{
     helm,
     notes::install_notes,
@@ -86,5 +88,50 @@ fn secondary_has_no_ca_backup() {
         let render = render_chart(&helm(), &[r#"global.datacenter="dc2""#, federation, setting]);
         assert!(!render.contains("-ca-backup"), "{setting}");
         assert_eq!(render.contains("server.caBackup is ignored"), is_noted);
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn data_is_encrypted_with_the_profile_or_a_named_secret() {
+    let helm = helm();
+    let named = r#"server.encryptionKeySecret="own""#;
+    let file = r#"server.extraConfig={"connect": {"ca_encryption_key_file": "/own"}}"#;
+    for (settings, is_mounted, is_generated) in [
+        (&[][..], false, false),
+        (&[STRICT], true, true),
+        (&[named], true, false),
+        (&[STRICT, named], true, false),
+        (&[STRICT, file], false, false),
+    ] {
+        let render = render_chart(&helm, settings);
+        let mount = ["/etc/lictor-encryption/keys", "- name: encryption-key"];
+        assert_eq!(mount.map(|it| render.contains(it)), [is_mounted; 2], "{settings:?}");
+        let creation = [r#""encryptionKeySecret": "#, "-encryption-key], verbs"];
+        assert_eq!(creation.map(|it| render.contains(it)), [is_generated; 2], "{settings:?}");
+    }
+    assert!(rejection(&helm, &[named, file]).contains("are both set"));
+}
+
+/// `helm template` reads no cluster, so the test passes the live StatefulSet to the check itself.
+#[test]
+#[ignore = "needs helm"]
+fn upgrade_cannot_drop_the_encryption_key() {
+    let volume =
+        json!({"name": "encryption-key", "secret": {"secretName": "lictor-encryption-key"}});
+    let live = json!({"spec": {"template": {"spec": {"volumes": [volume]}}}});
+    let call = format!("include `lictor.encryptionKeyError` (list . (fromJson `{live}`))");
+    let object = format!("kind: Check\nmetadata: {{name: a}}\ntext: {{{{ {call} | quote }}}}");
+    let check = format!("extraObjects={}", json!([object]));
+    for (setting, is_rejected) in [
+        (STRICT, false),
+        (r#"global.profile="consul""#, true),
+        (r#"server.encryptionKeySecret="own""#, false),
+    ] {
+        let render = render_chart(&helm(), &[setting, &check]);
+        assert_eq!(
+            render.contains("server.encryptionKeySecret=lictor-encryption-key"),
+            is_rejected
+        );
     }
 }

@@ -28,7 +28,10 @@ use aws_lc_rs::digest;
 use bytes::Bytes;
 use lictor_api::{
     error::UNVERIFIED_TOKEN,
-    types::acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, HIDDEN_SECRET},
+    types::{
+        acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, HIDDEN_SECRET},
+        security,
+    },
 };
 use lictor_config::runtime::RuntimeConfig;
 use lictor_core::{
@@ -111,7 +114,8 @@ struct PermissionCompiler {
 #[derive(Default)]
 struct TokenCache {
     index: u64,
-    callers: HashMap<SecretHash, ResolvedToken>,
+    /// The flag is true if the permissions include [`POD_RULES`].
+    callers: HashMap<(SecretHash, bool), ResolvedToken>,
 }
 
 #[derive(Clone)]
@@ -146,8 +150,7 @@ impl Credential {
 static FULL_PERMISSIONS: LazyLock<Arc<Permissions>> =
     LazyLock::new(|| Arc::new(Permissions::everything()));
 
-/// Permissions of pods that present no token. Such pods may read the catalog, because DNS exposes
-/// that data to them anyway.
+/// Permissions of pods that present no token. The rule `anonymous-catalog` limits them to DNS.
 static POD_RULES: LazyLock<Rules> = LazyLock::new(|| Rules {
     named: [Named::Node, Named::Service].map(read_all_rule).into(),
     ..Rules::default()
@@ -257,7 +260,7 @@ impl Acl {
         if stored(state, hash)?.token.local {
             return None;
         }
-        self.compiler.as_ref()?.compile_in(datacenter, state, hash).ok()?.caller().ok()
+        self.compiler.as_ref()?.compile_in(datacenter, state, hash, false).ok()?.caller().ok()
     }
 
     /// Applies the tokens of a reloaded configuration.
@@ -343,11 +346,17 @@ impl Acl {
         self.viewer(&self.dns_token_hash())
     }
 
-    /// Returns the identity and permissions with which results are filtered for the token `hash`.
+    /// Returns the identity and permissions that filter DNS results for the token `hash`.
     /// Returns `None` if ACLs are disabled. An invalid token gets no permissions.
     pub fn viewer(&self, hash: &SecretHash) -> Option<Caller> {
-        self.compiler.as_ref()?;
-        Some(self.by_hash(hash).unwrap_or_else(|error| {
+        let compiler = self.compiler.as_ref()?;
+        let caller = match &self.source {
+            Source::State(store) if *hash == ANONYMOUS => {
+                self.cached_caller(hash, &store.snapshot(), compiler, compiler.is_kubernetes)
+            }
+            _ => self.by_hash(hash),
+        };
+        Some(caller.unwrap_or_else(|error| {
             tracing::debug!(%error, "failed to resolve the DNS token");
             Caller::new(Principal::Anonymous, Arc::default())
         }))
@@ -396,7 +405,9 @@ impl Acl {
             (None, _) => Ok(Caller::new(Principal::Anonymous, FULL_PERMISSIONS.clone())),
             _ if self.is_recovery(hash) => Ok(self.recovery.clone()),
             (Some(compiler), Source::State(store)) => {
-                self.cached_caller(hash, store, compiler).or_else(|error| {
+                let state = store.snapshot();
+                let has_pod_rules = compiler.has_pod_rules(&state, hash);
+                self.cached_caller(hash, &state, compiler, has_pod_rules).or_else(|error| {
                     let Some(global) = &self.global_tokens else { return Err(error) };
                     match error {
                         // The primary bootstraps the ACL system, so that is no cause here.
@@ -456,22 +467,24 @@ impl Acl {
     fn cached_caller(
         &self,
         hash: &SecretHash,
-        store: &Store,
+        state: &State,
         compiler: &PermissionCompiler,
+        has_pod_rules: bool,
     ) -> Result<Caller, AclError> {
-        let state = store.snapshot();
+        let key = (*hash, has_pod_rules);
         // Key the cache by the index of the last ACL change notification. The index stored in the
         // ACL tables is unsuitable, because a snapshot restore can lower it or leave it unchanged.
         let index = state.topic_index(&Topic::Acl);
         let known = {
             // Each update is a single operation, so a poisoned lock is safe to use.
             let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
-            cache.callers.get(hash).filter(|_| cache.index == index).cloned()
+            cache.callers.get(&key).filter(|_| cache.index == index).cloned()
         };
         let known = match known {
             Some(known) => known,
             None => {
-                let known = compiler.compile(&state, hash)?;
+                let known =
+                    compiler.compile_in(&compiler.datacenter, state, hash, has_pod_rules)?;
                 let mut cache = self.cache.write().unwrap_or_else(PoisonError::into_inner);
                 // Clear the cache if this state is newer than the cached results. If this state is
                 // older, do not cache its result.
@@ -479,7 +492,7 @@ impl Acl {
                     *cache = TokenCache { index, callers: HashMap::new() };
                 }
                 if cache.index == index && cache.callers.len() < MAX_CACHED_TOKENS {
-                    cache.callers.insert(*hash, known.clone());
+                    cache.callers.insert(key, known.clone());
                 }
                 known
             }
@@ -505,7 +518,13 @@ impl PermissionCompiler {
 
     /// Compiles a token's permissions from `state`.
     fn compile(&self, state: &State, hash: &SecretHash) -> Result<ResolvedToken, AclError> {
-        self.compile_in(&self.datacenter, state, hash)
+        self.compile_in(&self.datacenter, state, hash, self.has_pod_rules(state, hash))
+    }
+
+    fn has_pod_rules(&self, state: &State, hash: &SecretHash) -> bool {
+        self.is_kubernetes
+            && *hash == ANONYMOUS
+            && !state.cluster.security.enforces(security::Rule::AnonymousCatalog)
     }
 
     fn compile_in(
@@ -513,6 +532,7 @@ impl PermissionCompiler {
         datacenter: &str,
         state: &State,
         hash: &SecretHash,
+        has_pod_rules: bool,
     ) -> Result<ResolvedToken, AclError> {
         let stored = stored(state, hash).ok_or_else(|| {
             // The anonymous token always exists, so the token count is 1 if no token has been
@@ -521,7 +541,7 @@ impl PermissionCompiler {
             if is_new { AclError::NotBootstrapped } else { AclError::NotFound }
         })?;
         let (acl, token) = (&state.acl, &stored.token);
-        let built_in = (*hash == ANONYMOUS && self.is_kubernetes).then_some(&*POD_RULES);
+        let built_in = has_pod_rules.then_some(&*POD_RULES);
         let compile = |text: &str| self.policies.compile(text);
         let permissions =
             resolve::permissions(acl, token, datacenter, self.fallback, built_in, &compile)?;

@@ -74,6 +74,9 @@ impl Context {
     ) -> impl Future<Output = Result<Response, HttpError>> {
         let is_anonymous =
             self.agent.acl.is_enabled() && *self.caller.principal() == Principal::Anonymous;
+        if is_anonymous {
+            anonymous::record_catalog_read(&self.agent, &self.caller, route);
+        }
         let mask = is_anonymous.then(|| anonymous::may_be_filtered(&self.caller, route, &request));
         // Replace the ACL filter header after the handler has run, because the handler's response
         // is shared with other callers that have equal permissions.

@@ -112,6 +112,9 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- else if not (or $inCluster (and $external.enabled $external.hosts)) }}
 {{- include "lictor.reject" (list . "there are no servers: turn on server.enabled, or externalServers.enabled with externalServers.hosts") }}
 {{- end }}
+{{- if and .Values.server.encryptionKeySecret (not $inCluster) }}
+{{- include "lictor.reject" (list . "server.encryptionKeySecret needs server.enabled: set connect.ca_encryption_key_file on the external servers instead") }}
+{{- end }}
 {{- if and $external.enabled (not $external.k8sAuthMethodHost) }}
 {{- include "lictor.reject" (list . "externalServers.k8sAuthMethodHost is missing: set it to the URL at which the servers reach this cluster's API server, as https://HOST:PORT") }}
 {{- end }}
@@ -142,7 +145,7 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- include "lictor.reject" (list . "ui.ingress.enabled needs ui.ingress.hosts: [{host: NAME}]") }}
 {{- end }}
 {{- include "lictor.checkManagedSettings" . }}
-{{- include "lictor.checkScaleDown" . }}
+{{- include "lictor.checkInstalledServers" . }}
 {{- end }}
 
 {{/* Rejects the keys in `server.extraConfig` that the chart's other objects rely on. The comparison ignores case and

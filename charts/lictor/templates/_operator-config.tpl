@@ -79,6 +79,9 @@
 {{- if include "lictor.isStrict" . }}
 {{- $_ := set $config "requireSecurityRecords" true }}
 {{- end }}
+{{- with include "lictor.generatedKeySecret" . }}
+{{- $_ := set $config.servers "encryptionKeySecret" . }}
+{{- end }}
 {{- if $global.federation.enabled }}
 {{- $_ := set $config.servers "federated" true }}
 {{- end }}

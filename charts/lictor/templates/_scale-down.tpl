@@ -1,7 +1,11 @@
 {{/* Rejects a scale-down of servers that do not leave Raft before they exit, because the remaining servers would lose
-the quorum. This is the chart's only cluster read. It can fail a render, but never changes the rendered objects. */}}
-{{- define "lictor.checkScaleDown" -}}
+the quorum. Also rejects values that drop the servers' encryption key. The cluster read can fail a render, but never
+changes the rendered objects. */}}
+{{- define "lictor.checkInstalledServers" -}}
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-server" (include "lictor.fullname" .)) }}
+{{- with include "lictor.encryptionKeyError" (list . $live) }}
+{{- include "lictor.reject" (list $ .) }}
+{{- end }}
 {{- with include "lictor.scaleDownError" (list $live .Values.server.replicas) }}
 {{- include "lictor.reject" (list $ .) }}
 {{- end }}

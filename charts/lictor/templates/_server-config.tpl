@@ -113,6 +113,10 @@
 {{- end }}
 {{- $extra := include "lictor.yaml" (list . "server.extraConfig" $server.extraConfig "map") | fromYaml }}
 {{- $config = mergeOverwrite $config $extra }}
+{{- /* Set last, so that a null in extraConfig cannot turn off encryption. */}}
+{{- if include "lictor.encryptionKeySecret" . }}
+{{- $_ := set $config "connect" (set ($config.connect | default dict) "ca_encryption_key_file" "/etc/lictor-encryption/keys") }}
+{{- end }}
 {{- include "lictor.withoutNulls" $config }}
 {{- toPrettyJson $config -}}
 {{- end }}

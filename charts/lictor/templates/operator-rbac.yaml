@@ -87,6 +87,10 @@ rules:
   # Create the server TLS CA and gossip key if they are missing, and detect servers that run with other keys.
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $fullname }}-server-keys], verbs: [get, create, patch]}
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $fullname }}-server], verbs: [get]}
+  {{- with include "lictor.generatedKeySecret" . }}
+  # Create the servers' encryption key if it is missing.
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ . }}], verbs: [get, create, patch]}
+  {{- end }}
   # Annotate the StatefulSet, so that Kubernetes retries the creation of missing server pods.
   - {apiGroups: [apps], resources: [statefulsets/status], resourceNames: [{{ $fullname }}-server], verbs: [patch]}
   # Record when namespaces turn injection on.

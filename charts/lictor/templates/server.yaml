@@ -147,6 +147,9 @@ spec:
             - {name: config, mountPath: /etc/lictor, readOnly: true}
             - {name: keys, mountPath: /etc/lictor-keys, readOnly: true}
             - {name: data, mountPath: /data}
+            {{- if include "lictor.encryptionKeySecret" $ }}
+            - {name: encryption-key, mountPath: /etc/lictor-encryption, readOnly: true}
+            {{- end }}
             {{- range .extraVolumes }}
             - {name: userconfig-{{ .name }}, mountPath: /consul/userconfig/{{ .name }}, readOnly: true}
             {{- end }}
@@ -157,6 +160,10 @@ spec:
           projected:
             defaultMode: 288 # 0440
             sources: {{- include "lictor.serverKeys" $ | trim | nindent 14 }}
+        {{- with include "lictor.encryptionKeySecret" $ }}
+        - name: encryption-key
+          secret: {secretName: {{ quote . }}, defaultMode: 288, items: [{key: keys, path: keys}]}
+        {{- end }}
         {{- range .extraVolumes }}
         - name: userconfig-{{ .name }}
           {{- if eq .type "secret" }}

@@ -48,7 +48,15 @@ impl Default for Config {
 impl Default for Servers {
     fn default() -> Self {
         let (https, grpc, name) = (Vec::new(), String::new(), String::new());
-        Self { https, grpc, name, external: false, federated: false, make_keys: true }
+        Self {
+            https,
+            grpc,
+            name,
+            external: false,
+            federated: false,
+            make_keys: true,
+            encryption_key_secret: None,
+        }
     }
 }
 

@@ -1,4 +1,5 @@
 //! Creates the Secret that the servers use to authenticate each other, if it is missing.
+//! With the strict profile, also creates the Secret with their encryption key.
 //!
 //! Server pods cannot start without the Secret, so this controller must not depend on the servers
 //! or on their root CA certificates. The Secret holds a CA rather than a server certificate. Each
@@ -16,18 +17,21 @@ use std::{
 
 use k8s_openapi::{
     ByteString,
-    api::{apps::v1::StatefulSet, core::v1::Secret},
+    api::{
+        apps::v1::StatefulSet,
+        core::v1::{Pod, Secret},
+    },
 };
 use kube::{
     Api, Resource as _,
-    api::{ObjectMeta, Patch, PatchParams},
+    api::{ListParams, ObjectMeta, Patch, PatchParams},
     core::{ApiResource, NotUsed, Object},
 };
 use lictor_api::contract::OPERATOR;
 use lictor_runtime::Tasks;
 use metrics::gauge;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{backoff, count_failure};
 use crate::{
@@ -49,6 +53,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The servers' StatefulSet, reduced to its status.
 type ServerStatefulSet = Object<NotUsed, ReplicaStatus>;
+type UntypedPod = Object<Value, Value>;
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -56,17 +61,18 @@ struct ReplicaStatus {
     ready_replicas: i32,
 }
 
-/// Starts the controller, unless the servers are external or the user supplies the Secret.
+/// Starts the controller, unless the servers are external or the user supplies the Secrets.
 pub fn start<S: Send + Sync + 'static>(tasks: &Tasks, context: &Arc<Context<S>>) {
     let servers = &context.config.servers;
-    if servers.external || !servers.make_keys {
+    if servers.external || (!servers.make_keys && servers.encryption_key_secret.is_none()) {
         return;
     }
     let context = Arc::clone(context);
     tasks.spawn_until_shutdown("controllers.server_keys", async move {
         let (mut backoff, mut is_warned) = (backoff(), false);
         loop {
-            let pause = match reconcile(&context, &mut is_warned).await {
+            let encryption = ensure_encryption_key(&context).await;
+            let pause = match reconcile(&context, &mut is_warned).await.and(encryption) {
                 Ok(()) => {
                     backoff.reset_delay();
                     CHECK_INTERVAL
@@ -87,23 +93,13 @@ pub fn start<S: Send + Sync + 'static>(tasks: &Tasks, context: &Arc<Context<S>>)
 /// Creates the Secret if it is missing. Warns once when its CA is close to expiry.
 async fn reconcile<S>(context: &Context<S>, is_warned: &mut bool) -> Result<(), BoxError> {
     let (client, config) = (&context.client, &context.config);
+    if !config.servers.make_keys {
+        return Ok(());
+    }
     let (secrets, name) =
         (Api::<Secret>::namespaced(client.clone(), &config.namespace), config.server_keys());
     let Some(found) = secrets.get_opt(&name).await? else {
-        let secret = Secret {
-            metadata: ObjectMeta {
-                name: Some(name.clone()),
-                labels: Some([(MANAGED_BY_LABEL.to_owned(), OPERATOR.to_owned())].into()),
-                ..ObjectMeta::default()
-            },
-            data: Some(generate_secret_data()?),
-            ..Secret::default()
-        };
-        // Use server-side apply, because RBAC can restrict `patch` to one Secret name but not
-        // `create`. A Secret created concurrently causes a conflict.
-        let parameters = PatchParams::apply(&config.pod_name);
-        secrets.patch(&name, &parameters, &Patch::Apply(secret)).await?;
-        tracing::info!(secret = name, "created the servers' Secret");
+        create_secret(&secrets, &name, &config.pod_name, generate_secret_data()?).await?;
         return warn_of_running_servers(context, &name).await;
     };
     let authority = found.data.as_ref().and_then(|data| data.get(SERVER_CA_BUNDLE));
@@ -118,6 +114,62 @@ async fn reconcile<S>(context: &Context<S>, is_warned: &mut bool) -> Result<(), 
         context.warn(&found.object_ref(&()), "ServerKeysEnd", "Check", note).await;
     }
     *is_warned = is_near;
+    Ok(())
+}
+
+/// Creates the Secret with the encryption key if it is missing. Nothing deletes that Secret, because
+/// volumes and snapshots outlive the release.
+async fn ensure_encryption_key<S>(context: &Context<S>) -> Result<(), BoxError> {
+    let (client, config) = (&context.client, &context.config);
+    let Some(name) = &config.servers.encryption_key_secret else { return Ok(()) };
+    let secrets = Api::<Secret>::namespaced(client.clone(), &config.namespace);
+    if secrets.get_opt(name).await?.is_some() {
+        return Ok(());
+    }
+    // With a new Secret, kubelet would overwrite the mounted key, which may be the last copy.
+    let kind = ApiResource::erase::<Pod>(&());
+    let pods = Api::<UntypedPod>::namespaced_with(client.clone(), &config.namespace, &kind);
+    let selector = ListParams::default().labels("app.kubernetes.io/component=server");
+    let servers = pods.list(&selector).await?.items;
+    if let Some(server) = servers.iter().find(|pod| has_mounted(pod, name)) {
+        let note = format!(
+            "Secret {name} is missing: restore it before any server restarts; see \
+             docs/kubernetes/encryption.md"
+        );
+        context.warn(&server.object_ref(&kind), "EncryptionKeyMissing", "Check", &note).await;
+        return Err(note.into());
+    }
+    let key: String = serde_json::from_value(json!(generate_key()?))?;
+    let data = [("keys".to_owned(), ByteString(format!("{key}\n").into_bytes()))];
+    create_secret(&secrets, name, &config.pod_name, data.into()).await
+}
+
+fn has_mounted(pod: &UntypedPod, secret: &str) -> bool {
+    let mut volumes = pod.spec["volumes"].as_array().into_iter().flatten();
+    pod.status.as_ref().is_some_and(|status| status["phase"] == "Running")
+        && volumes.any(|volume| volume["secret"]["secretName"] == secret)
+}
+
+async fn create_secret(
+    secrets: &Api<Secret>,
+    name: &str,
+    manager: &str,
+    data: BTreeMap<String, ByteString>,
+) -> Result<(), BoxError> {
+    let secret = Secret {
+        metadata: ObjectMeta {
+            name: Some(name.to_owned()),
+            labels: Some([(MANAGED_BY_LABEL.to_owned(), OPERATOR.to_owned())].into()),
+            ..ObjectMeta::default()
+        },
+        data: Some(data),
+        ..Secret::default()
+    };
+    // Use server-side apply, because RBAC can restrict `patch` to one Secret name but not
+    // `create`. A Secret created concurrently causes a conflict.
+    let parameters = PatchParams::apply(manager);
+    secrets.patch(name, &parameters, &Patch::Apply(secret)).await?;
+    tracing::info!(secret = name, "created the servers' Secret");
     Ok(())
 }
 
@@ -142,11 +194,7 @@ async fn warn_of_running_servers<S>(context: &Context<S>, secret: &str) -> Resul
 /// Generates the Secret's data: the files that the servers' configuration refers to.
 fn generate_secret_data() -> Result<BTreeMap<String, ByteString>, BoxError> {
     let authority = Authority::generate_server_ca()?;
-    let mut key = vec![0; 32];
-    let provider = rustls::crypto::aws_lc_rs::default_provider();
-    provider.secure_random.fill(&mut key).map_err(rustls::Error::from)?;
-    // `ByteString` serializes as base64, the format of the `encrypt` setting.
-    let gossip = json!({ "encrypt": ByteString(key) }).to_string();
+    let gossip = json!({ "encrypt": generate_key()? }).to_string();
     let files = [
         (SERVER_CA_BUNDLE, authority.certificate.clone()),
         (SERVER_CA_CERTIFICATE, authority.certificate),
@@ -154,6 +202,14 @@ fn generate_secret_data() -> Result<BTreeMap<String, ByteString>, BoxError> {
         ("gossip.json", gossip),
     ];
     Ok(files.map(|(name, text)| (name.to_owned(), ByteString(text.into_bytes()))).into())
+}
+
+/// The result serializes as base64, the format of `lictor keygen`.
+fn generate_key() -> Result<ByteString, BoxError> {
+    let mut key = vec![0; 32];
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    provider.secure_random.fill(&mut key).map_err(rustls::Error::from)?;
+    Ok(ByteString(key))
 }
 
 #[cfg(test)]

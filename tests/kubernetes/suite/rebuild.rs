@@ -63,6 +63,9 @@ pub(crate) fn older_snapshot(cluster: &Cluster) {
 
 /// The strict profile backs up the CA, so no call fails.
 pub(crate) fn lost_volume(cluster: &Cluster) {
+    let decode = r#"go-template={{.data.ca | base64decode | printf "%q"}}"#;
+    let backup = cluster.kubectl(&["-n", SYSTEM, "get", "secret/lictor-ca-backup", "-o", decode]);
+    assert!(backup.contains("lictor-encrypted-key-"), "the servers use the encryption key");
     set_intention(cluster, "deny");
     // The namespace stays qualified, but its label no longer says so.
     cluster.kubectl(&["label", "namespace", NAMESPACE, "lictor.dev/qualified-names=false"]);

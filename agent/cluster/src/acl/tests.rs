@@ -349,3 +349,26 @@ fn anonymous_pod_can_only_read_catalog() {
         assert!(!pod.may(&access), "{access}");
     }
 }
+
+#[test]
+fn strict_profile_limits_anonymous_pods_to_dns() {
+    use security::{Profile, SecuritySettings};
+
+    let service = "web".into();
+    let read = Access::read_service(&service);
+    for is_kubernetes in [false, true] {
+        let mut cluster = Cluster::new(DEFAULT_DENY_CONFIG);
+        cluster.acl.compiler.as_mut().unwrap().is_kubernetes = is_kubernetes;
+        for (profile, except, is_open) in [
+            (Profile::Consul, None, true),
+            (Profile::Strict, None, false),
+            (Profile::Strict, Some("anonymous-catalog".to_owned()), true),
+        ] {
+            let except = except.into_iter().collect();
+            let settings = SecuritySettings { profile, except, ..SecuritySettings::default() };
+            cluster.apply_any(Command::SetSecurityProfile(settings));
+            assert_eq!(cluster.acl.dns_caller().unwrap().may(&read), is_kubernetes);
+            assert_eq!(cluster.may(None, &read), is_kubernetes && is_open, "{profile}");
+        }
+    }
+}

@@ -3,7 +3,6 @@
 use std::sync::Mutex;
 
 use http::Method;
-use serde_json::Value;
 
 use super::*;
 use crate::controllers::api_server;
@@ -83,4 +82,37 @@ async fn count_expiry_events(days: u32) -> usize {
 #[tokio::test]
 async fn warns_once_90_days_before_ca_expiry() {
     assert_eq!((count_expiry_events(89).await, count_expiry_events(91).await), (1, 0));
+}
+
+#[tokio::test]
+async fn encryption_key_is_created_but_never_replaced() {
+    for (exists, phase, mounted, expected) in [
+        (false, "Pending", "key", &["key"][..]),
+        (false, "Running", "other", &["key"][..]),
+        (false, "Running", "key", &["events"][..]),
+        (true, "Pending", "key", &[][..]),
+    ] {
+        let writes = Arc::new(Mutex::new(Vec::<String>::new()));
+        let written = Arc::clone(&writes);
+        let (context, _stop) = api_server::context(move |request| {
+            let object = request.uri().path().rsplit('/').next().unwrap_or_default();
+            if request.method() != Method::GET {
+                written.lock().unwrap().push(object.to_owned());
+            } else if object == "pods" {
+                let spec = json!({"volumes": [{"secret": {"secretName": mounted}}]});
+                let pod =
+                    json!({"metadata": {"name": "s"}, "spec": spec, "status": {"phase": phase}});
+                return (200, json!({"metadata": {}, "items": [pod]}));
+            } else if !exists {
+                return api_server::not_found();
+            }
+            (200, json!({"metadata": {"name": "key"}}))
+        })
+        .await;
+        let mut config = (*context.config).clone();
+        config.servers.encryption_key_secret = Some("key".to_owned());
+        let context = Context::new(context.client.clone(), Arc::new(config), ());
+        assert_eq!(ensure_encryption_key(&context).await.is_err(), expected == ["events"]);
+        assert_eq!(*writes.lock().unwrap(), expected, "{exists} {phase} {mounted}");
+    }
 }
