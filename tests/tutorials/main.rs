@@ -16,6 +16,7 @@ mod datacenters;
 mod default_policy;
 mod diagnosis;
 mod docker;
+mod encryption;
 mod envoy;
 mod error_messages;
 mod gateways;

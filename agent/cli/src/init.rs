@@ -17,7 +17,7 @@ use super::{
 
 /// Name of the file with the management token's secret.
 const MANAGEMENT_TOKEN_FILE: &str = "management.token";
-/// Name of the server file with the key that encrypts the mesh CA's private key.
+/// Name of the server file with the key that encrypts stored data.
 const CA_ENCRYPTION_KEY_FILE: &str = "ca-encryption.key";
 /// Validity of the agent certificates, in days.
 const CERTIFICATE_VALIDITY_DAYS: u64 = 365;
@@ -53,6 +53,7 @@ impl Subcommand for InitCommand {
 Generates a CA, certificates, a gossip key, tokens and one configuration folder per agent. Agents
 started from these folders use TLS, encrypt gossip, and deny everything that is not allowed by a
 token or an intention. The strict profile adds the rules that separate teams, and storage quotas.
+Servers encrypt their stored data with the key in ca-encryption.key.
 
 Examples:
   lictor init -profile strict cluster
@@ -236,6 +237,8 @@ impl InitCommand {
         output::print_table(&rows);
         output::print_line(format!(
             "
+Back up {dir}/server-1/{CA_ENCRYPTION_KEY_FILE}. Servers need it to start and to restore a snapshot.
+
 Copy each folder to its machine, and start the agent in it:
 
   cd {dir}/server-1 && lictor agent -config-dir .

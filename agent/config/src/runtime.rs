@@ -327,7 +327,7 @@ pub struct Soa {
 pub struct Connect {
     /// Whether the mesh is enabled. `key: connect.enabled`
     pub enabled: bool,
-    /// File with the key that encrypts the CA's private key at rest.
+    /// File with the keys that encrypt the Raft data and the secrets in snapshots.
     /// `key: connect.ca_encryption_key_file`
     pub ca_encryption_key_file: Option<PathBuf>,
     /// Initial settings of the CA. `key: connect.ca_config`

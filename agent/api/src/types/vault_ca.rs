@@ -23,8 +23,8 @@ pub const UNUSED_INTERMEDIATE_MOUNT: &str = "the intermediate PKI path and names
     effect: the servers hold the intermediate's key and sign leaf certificates themselves";
 /// Warns about a credential that is part of the settings.
 pub const UNENCRYPTED_CREDENTIALS: &str = "the Vault credentials are stored unencrypted in the \
-    Raft log and in snapshots, even with connect.ca_encryption_key_file: use an auth method that \
-    reads them from files";
+    Raft log and in snapshots unless the servers have connect.ca_encryption_key_file: set it, or \
+    use an auth method that reads them from files";
 /// Replaces a credential in API responses.
 const HIDDEN: &str = "hidden";
 

@@ -21,10 +21,11 @@ section! {
             default: "consul", bounds: "`consul` (built in) or `vault`", reload: Restart,
             example: r#""consul""#
         },
-        /// File with the key that encrypts the mesh CA's private key at rest: 32 bytes in base64,
-        /// from `lictor keygen`. All servers need the same key.
+        /// File with the keys that encrypt a server's Raft data and the secrets in snapshots. Each
+        /// line is a key from `lictor keygen`. The first encrypts, and the others only decrypt. All
+        /// servers need the same keys.
         ca_encryption_key_file: Option<String> {
-            default: "none: the key is unencrypted in the log and snapshots", bounds: "a file",
+            default: "none: stored data is unencrypted", bounds: "a file with 1 to 16 keys",
             reload: Restart, example: r#""/etc/consul.d/ca-encryption.key""#
         },
         /// Initial settings of the CA.

@@ -40,8 +40,9 @@ All changes made since the snapshot are lost, including ACL tokens. This command
 both verify the whole file before anything changes. The set of servers does not change.
 A secondary datacenter keeps the data that it replicates from the primary.
 
-connect.ca_encryption_key_file must be the key file of the cluster that saved the snapshot. To
-recover a lost cluster, see docs/operations/recovery.md.
+If the snapshot's secrets are encrypted, connect.ca_encryption_key_file must contain their key on
+all servers. A restore without that key fails and names its ID. See docs/operations/encryption.md.
+To recover a lost cluster, see docs/operations/recovery.md.
 
 Snapshots that Consul 1.7 to 1.21 saved are converted. The command warns about the records that
 do not work as in Consul. A restore that would weaken security fails before anything changes,

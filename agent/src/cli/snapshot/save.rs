@@ -30,7 +30,8 @@ impl Subcommand for SaveCommand {
     const ABOUT: &'static str = "Save a snapshot of the cluster state";
     const DETAILS: &'static str = "\
 An existing file is replaced only after the new snapshot is complete and verified. The snapshot
-contains the CA's private key, so protect it like the servers' data directories.
+contains tokens and private keys, which are encrypted only with connect.ca_encryption_key_file.
+Its KV values are never encrypted.
 
 Request a snapshot larger than 64 MiB directly from a server, because other agents do not forward
 it. Saving has no size limit, but the restore limit depends on the servers' memory (see
@@ -134,7 +135,7 @@ mod tests {
         let set = KvCommand::Set { key: "k".to_owned(), flags: 0, value: noise.into() };
         let mut state = State::default();
         apply(&mut state, 1, Command::Kv(set), &mut ChangedTopics::default());
-        archive::pack(&state, 1, vec![], 0, Vec::new()).unwrap()
+        archive::pack(&state, &<_>::default(), 1, vec![], 0, Vec::new()).unwrap()
     }
 
     #[tokio::test]
