@@ -103,6 +103,7 @@ pub(crate) fn translate(
         }
     };
     resource.withdrawals = revoked.withdrawals(config);
+    resource.unreported = settings.connection_ticket.is_none().then(|| revoked.ended().into());
     if inbound.port != 0 {
         group.add(resource);
     }

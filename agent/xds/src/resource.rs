@@ -1,6 +1,9 @@
 //! Encoded resources, and the problems that prevent a part of a configuration from working.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use lictor_api::mesh::{CONFIG_IGNORED, CONFIG_UNSUPPORTED};
 use lictor_rules::stable_hash;
@@ -78,6 +81,8 @@ pub(crate) struct Resource {
     pub(crate) reads_files: bool,
     pub(crate) renewal: Option<Arc<Renewal>>,
     pub(crate) withdrawals: Withdrawals,
+    /// The ended callers of an Envoy that cannot report connections. A new one drains the listener.
+    pub(crate) unreported: Option<Arc<BTreeSet<u64>>>,
     /// Set for the filter that applies the intentions.
     pub(crate) prerequisites: Option<Arc<Prerequisites>>,
     pub(crate) jwt_filter: Option<Arc<JwtFilter>>,
@@ -126,6 +131,7 @@ impl Resource {
             reads_files: false,
             renewal: None,
             withdrawals: Withdrawals::default(),
+            unreported: None,
             prerequisites: None,
             jwt_filter: None,
             jwt_provider: None,

@@ -23,7 +23,6 @@ pub struct Translator {
     version: Option<EnvoyVersion>,
     connection_ticket: Option<String>,
     revoked: RevokedCallers,
-    unreported_caller: Option<Arc<str>>,
     settings: Option<Settings>,
     redirection: Option<Redirection>,
     certificate: Group,
@@ -41,7 +40,6 @@ impl Translator {
             version,
             connection_ticket: None,
             revoked: RevokedCallers::default(),
-            unreported_caller: None,
             settings: None,
             redirection: None,
             certificate: Group::default(),
@@ -64,22 +62,14 @@ impl Translator {
         self.revoked.get(mailbox)
     }
 
-    /// Returns the service of a newly revoked token whose connections Envoy cannot report.
-    pub fn take_unreported_caller(&mut self) -> Option<Arc<str>> {
-        self.unreported_caller.take()
-    }
-
     fn set_revoked(&mut self, revoked: RevokedCallers) {
         if self.connection_ticket.is_none() && revoked.depends_on_reports() {
             self.inbound.report_ignored(
-                "Envoy cannot report its connections, so those of revoked callers may stay open: \
+                "Envoy cannot report its connections, so each ended pod or token drains them all: \
                  it needs a current agent, and a bootstrap file whose xDS cluster is named \
                  local_agent and has no authority"
                     .to_owned(),
             );
-            if self.settings.is_some() {
-                self.unreported_caller = revoked.ended_token_since(&self.revoked);
-            }
         }
         self.revoked = revoked;
     }

@@ -1,6 +1,10 @@
 //! The revoked certificates of the services that may call.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use envoy_types::pb::envoy::{
     config::{
@@ -14,6 +18,7 @@ use envoy_types::pb::envoy::{
 };
 use lictor_api::{holder::MAX_DIRECTORY_NAMES, names::ANY};
 use lictor_mesh::proxy::ProxyConfig;
+use lictor_rules::stable_hash;
 
 use super::{condition::Condition, sources::Sources};
 use crate::{matcher, message::pack, request::Features, resource::Withdrawals};
@@ -28,7 +33,6 @@ pub struct RevokedCaller {
     pub service: Arc<str>,
     /// The index of an administrator's revocation, or 0.
     withdrawn_at: u64,
-    is_pod: bool,
 }
 
 impl RevokedCaller {
@@ -45,21 +49,19 @@ pub(crate) struct RevokedCallers(BTreeMap<String, RevokedCaller>);
 impl RevokedCallers {
     pub(crate) fn of(config: &ProxyConfig) -> Self {
         let (callers, mut all) = (Sources::with_open_streams(&config.policy), Vec::new());
-        let caller = |service: &Arc<str>, withdrawn_at, is_pod| RevokedCaller {
+        let caller = |service: &Arc<str>, withdrawn_at| RevokedCaller {
             service: service.clone(),
             withdrawn_at,
-            is_pod,
         };
         for (service, pods) in &config.policy.revocations {
             let service = Arc::from(service.as_str());
-            all.extend(pods.keys().map(|id| (id.mailbox(&service), caller(&service, 0, true))));
+            all.extend(pods.keys().map(|id| (id.mailbox(&service), caller(&service, 0))));
         }
         for (service, ids) in &config.revoked.by_service {
             if service.as_str() == ANY || callers.admits(service.as_str()) {
                 let service = Arc::from(service.as_str());
                 all.extend(
-                    ids.iter()
-                        .map(|(id, index)| (id.mailbox(&service), caller(&service, *index, false))),
+                    ids.iter().map(|(id, index)| (id.mailbox(&service), caller(&service, *index))),
                 );
             }
         }
@@ -74,10 +76,10 @@ impl RevokedCallers {
         self.0.values().any(RevokedCaller::needs_drain)
     }
 
-    /// Returns the service of a token that has ended since `earlier`.
-    pub(crate) fn ended_token_since(&self, earlier: &Self) -> Option<Arc<str>> {
-        let mut ended = self.0.iter().filter(|(_, it)| it.needs_drain() && !it.is_pod);
-        ended.find(|it| earlier.get(it.0).is_none()).map(|it| it.1.service.clone())
+    /// Returns a hash for each ended pod and token.
+    pub(super) fn ended(&self) -> BTreeSet<u64> {
+        let ended = self.0.iter().filter(|it| it.1.needs_drain());
+        ended.map(|it| stable_hash(it.0.as_bytes(), 0)).collect()
     }
 
     pub(super) fn mailboxes(&self) -> impl Iterator<Item = String> {

@@ -3,7 +3,10 @@
 //! A listener's version records its adaptations, so they continue on any later stream. Protobuf merges
 //! concatenated messages, so an adaptation is appended to the listener's bytes.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use envoy_types::pb::{
     envoy::config::{core::v3::Metadata, listener::v3::Listener},
@@ -36,6 +39,9 @@ struct History {
     withdrawals: Withdrawals,
     /// `None` at the start of a stream.
     renewal: Option<Arc<Renewal>>,
+    unreported: Option<Arc<BTreeSet<u64>>>,
+    /// The hash of `unreported`, which is all that a later stream knows of it.
+    ended: u64,
 }
 
 /// Consul uses a SHA-256 hash as the version.
@@ -103,17 +109,32 @@ impl History {
     fn parse(version: &str) -> Self {
         let mut numbers =
             version.split('/').skip(1).map(|it| u64::from_str_radix(it, 16).unwrap_or(0));
-        let [origin, renewals, callers, withdrawn] = [(); 4].map(|()| numbers.next().unwrap_or(0));
+        let [origin, renewals, callers, withdrawn, ended] =
+            [(); 5].map(|()| numbers.next().unwrap_or(0));
         Self {
             is_from_consul: origin > 0 || is_version_of_consul(version),
             renewals,
             callers,
             withdrawals: Withdrawals { of_callers: withdrawn, of_all: withdrawn },
             renewal: None,
+            unreported: None,
+            ended,
         }
     }
 
+    fn renew_for_ended_callers(&mut self, resource: &Resource) {
+        let earlier = std::mem::replace(&mut self.unreported, resource.unreported.clone());
+        let Some(callers) = &resource.unreported else { return };
+        let hash = callers.iter().fold(0, |all, it| all ^ it);
+        let has_new = match earlier {
+            Some(earlier) => !callers.is_subset(&earlier),
+            None => ![0, self.ended].contains(&hash),
+        };
+        (self.renewals, self.ended) = (self.renewals.wrapping_add(has_new.into()), hash);
+    }
+
     fn continue_with(mut self, resource: &Resource) -> Self {
+        self.renew_for_ended_callers(resource);
         let known = std::mem::replace(&mut self.withdrawals, resource.withdrawals).of_all;
         self.renewals = self.renewals.wrapping_add((self.withdrawals.of_callers > known).into());
         let earlier = std::mem::replace(&mut self.renewal, resource.renewal.clone());
@@ -134,7 +155,7 @@ impl History {
 
     /// Envoy records a new version with the same bytes, but keeps the listener.
     fn apply(&self, name: &str, resource: Arc<Resource>) -> Arc<Resource> {
-        let Self { is_from_consul, renewals, callers, .. } = *self;
+        let Self { is_from_consul, renewals, callers, ended, .. } = *self;
         let withdrawn = self.withdrawals.of_callers;
         if !is_from_consul && renewals == 0 && callers == 0 && withdrawn == 0 {
             return resource;
@@ -162,7 +183,7 @@ impl History {
         for content in resource.fallbacks.iter_mut().flatten().chain([&mut resource.content]) {
             content.bytes.extend(patch.encode_to_vec());
             content.version = format!(
-                "{}/{}/{renewals:x}/{callers:x}/{withdrawn:x}",
+                "{}/{}/{renewals:x}/{callers:x}/{withdrawn:x}/{ended:x}",
                 content.version,
                 u8::from(is_from_consul)
             );

@@ -1,5 +1,5 @@
 use envoy_types::pb::envoy::config::listener::v3::Listener;
-use lictor_api::mesh::v1::ServiceSubset;
+use lictor_api::{holder::HolderId, mesh::v1::ServiceSubset, pod::PodId};
 use lictor_mesh::proxy::{Cluster, ProxyConfig};
 
 use super::*;
@@ -340,6 +340,8 @@ fn public_listener_is_replaced_when_a_caller_loses_access_also_between_streams()
 #[test]
 fn only_a_new_withdrawal_from_a_caller_replaces_the_public_listener() {
     let (mut envoy, mut config) = (Envoy::connected(allowing("a")), config());
+    config.policy = crate::fixtures::policy(&[("a".to_owned(), true)], false);
+    send(&mut envoy, &config, "1f", false);
     for (id, (callers, service, index, reconnects, is_replaced)) in (1..).zip([
         ("a", "a", 0, false, false),
         ("a", "b", 5, false, false),
@@ -357,15 +359,51 @@ fn only_a_new_withdrawal_from_a_caller_replaces_the_public_listener() {
             .by_service
             .entry(serde_json::from_value(service.into()).unwrap())
             .or_default();
-        ids.insert(lictor_api::holder::HolderId(id), index);
+        ids.insert(HolderId(id), index);
         config.revoked.last_withdrawal = index;
         let before = envoy.listener(PUBLIC_LISTENER);
-        match reconnects {
-            true => envoy.reconnect(translate(&config, &[])),
-            false => envoy.session.set_resources(translate(&config, &[])),
-        }
-        envoy.settle();
+        send(&mut envoy, &config, "1f", reconnects);
         assert_eq!(envoy.listener(PUBLIC_LISTENER) != before, is_replaced, "step {id}");
+    }
+}
+
+fn send(envoy: &mut Envoy, config: &ProxyConfig, connection_ticket: &str, reconnects: bool) {
+    let mut translator = crate::Translator::new(Some(crate::fixtures::VERSION));
+    translator.set_connection_ticket(connection_ticket);
+    translator.set_certificate(&<_>::default());
+    translator.update(Some(config), crate::fixtures::upstreams(&[]));
+    match reconnects {
+        true => envoy.reconnect(translator.resources().unwrap()),
+        false => envoy.session.set_resources(translator.resources().unwrap()),
+    }
+    envoy.settle();
+}
+
+#[test]
+fn ended_pod_or_token_drains_an_envoy_without_reports_even_across_streams() {
+    let (mut envoy, mut config) = (Envoy::connected(allowing("a")), config());
+    config.policy = crate::fixtures::policy(&[("a".to_owned(), true)], false);
+    let service = || serde_json::from_value("a".into()).unwrap();
+    for step @ (pods, tokens, reconnects, is_replaced) in [
+        (1, 0, false, true),
+        (1, 1, false, true),
+        (1, 1, true, false),
+        (1, 2, true, true),
+        (2, 2, true, true),
+        (1, 1, false, false),
+        (1, 1, true, false),
+    ] {
+        config
+            .policy
+            .revocations
+            .insert(service(), (1..=pods).map(|it| (PodId(it), 0_u64)).collect());
+        config
+            .revoked
+            .by_service
+            .insert(service(), (1..=tokens).map(|it| (HolderId(it + 9), 0_u64)).collect());
+        let before = envoy.listener(PUBLIC_LISTENER);
+        send(&mut envoy, &config, "", reconnects);
+        assert_eq!(envoy.listener(PUBLIC_LISTENER) != before, is_replaced, "{step:?}");
     }
 }
 

@@ -215,7 +215,7 @@ fn redundant_intention_replaces_no_tcp_listener() {
 }
 
 #[test]
-fn envoy_without_reports_is_named_and_drains_once_for_an_ended_token() {
+fn envoy_without_reports_is_named_once_a_caller_has_ended() {
     let mut ended = config();
     ended
         .revoked
@@ -226,11 +226,7 @@ fn envoy_without_reports_is_named_and_drains_once_for_an_ended_token() {
     for ticket in ["", "1f"] {
         let mut translator = Translator::new(Some(VERSION));
         translator.set_connection_ticket(ticket);
-        let drains = [&config(), &ended, &ended].map(|config| {
-            translator.update(Some(config), upstreams(&[]));
-            translator.take_unreported_caller().is_some()
-        });
-        assert_eq!(drains, [false, ticket.is_empty(), false]);
+        translator.update(Some(&ended), upstreams(&[]));
         let problems = messages(&translator.resources().unwrap()).concat();
         assert_eq!(problems.contains("cannot report"), ticket.is_empty());
     }
