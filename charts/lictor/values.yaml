@@ -13,8 +13,8 @@ global:
   enabled: true
   # With "strict", the label lictor.dev/connect-inject alone protects a namespace: its pods use the transparent proxy and
   # have qualified names. This turns on connectInject.transparentProxy.defaultEnabled, global.enableConsulNamespaces,
-  # server.identifyCallers and server.caBackup. It also selects the servers' strict security profile; see
-  # docs/operations/teams.md.
+  # server.identifyCallers and server.caBackup. It also encrypts the servers' data, and selects their strict security
+  # profile; see docs/operations/teams.md.
   # @schema [consul, strict]
   profile: consul
   # Prefix of all object names, at most 45 characters. If empty, the release name is used. Changing the prefix creates a
@@ -161,6 +161,9 @@ server:
   # servers lose their volumes. If null, this is on only with the strict profile. See docs/kubernetes/rebuild.md.
   # @schema [true, false, null]
   caBackup: null
+  # Secret whose entry `keys` encrypts the servers' data. If empty, the strict profile creates and uses the Secret
+  # FULLNAME-encryption-key. See docs/kubernetes/encryption.md.
+  encryptionKeySecret: ""
   # Size of each server's volume; see docs/operations/sizing.md. To change it after installation, follow
   # docs/kubernetes/upgrade.md.
   # @schema quantity

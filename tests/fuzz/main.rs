@@ -92,6 +92,7 @@ targets! {
     filter: http::check_filter_expression, ["(", ")", " and ", " or ", "not ", "==", " in ", "`", "\"", "Service.Tags", "Node.Meta.os"];
     dns: dns::check_dns_response, ["\u{3}web\u{7}service\u{6}consul\0", "\0\u{1}\0\u{1}", "\u{3}foo\u{4}node\u{6}consul\0", "\u{7}connect", "\u{5}query", "\u{7}virtual", "\u{7}ingress", "\u{4}peer", "\u{4}prod\u{2}ns", "\u{2}ns", "\u{3}dc1\u{2}dc", "\u{8}0a000001\u{4}addr", "\u{7}in-addr\u{4}arpa\0", "\u{3}ip6\u{4}arpa\0", "\0\0\u{29}"];
     archive: stored::check_archive_round_trip, ["meta.json", "state.bin", "SHA256SUMS", "ustar  \0", "{\"Index\":", "\0\0\0\0"];
+    sealed: stored::check_sealed_data, ["LICTSEA1", "AAAA", "=\n", "\r\n"];
     entry: stored::check_log_command_round_trip, ["\u{1}", "Kv", "Set", "Lock", "Register", "Transaction", "session", "s1", "lock/1"];
     snapshot: stored::check_snapshot_round_trip, ["nodes", "services", "checks", "kv", "graveyard", "staging", "sessions"];
     consul_state: stored::check_consul_state_conversion, ["Service", "Check", "Session", "Entry", "Sources", "Peer", "ModifyIndex", [0xc0u8], [0x91u8], [0x81u8]];

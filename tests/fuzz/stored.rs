@@ -4,6 +4,7 @@ use std::io::Write;
 
 use aws_lc_rs::digest;
 use flate2::{Compression, write::GzEncoder};
+use lictor_consensus::Keyring;
 use lictor_core::{
     acl::{Access, DefaultPolicy, Permissions, Rules},
     fsm::{self, Command},
@@ -59,8 +60,9 @@ pub(crate) fn check_archive_round_trip(input: &[u8]) {
     {
         let Ok(read) = archive::unpack(&bytes[..]) else { continue };
         let servers = read.meta.configuration.servers.clone();
-        let packed = archive::pack(&read.state, read.meta.term, servers, 0, Vec::new())
-            .expect("an unpacked archive can be packed");
+        let packed =
+            archive::pack(&read.state, &<_>::default(), read.meta.term, servers, 0, Vec::new())
+                .expect("an unpacked archive can be packed");
         let again = archive::unpack(&packed[..]).expect("a packed archive can be unpacked");
         let state = |state: &State| state.to_snapshot().expect("it encodes");
         assert_eq!(state(&again.state), state(&read.state.without_pending_restore()));
@@ -138,5 +140,18 @@ pub(crate) fn check_acl_rule_consistency(input: &[u8]) {
         }
         let tree = Access::KeyTree { prefix: key };
         assert!(!denied.allow(&tree) || denied.allow(&Access::Key { key, write: true }), "{tree}");
+    }
+}
+
+/// Checks that sealed input opens unchanged, and that the input cannot pass as sealed data.
+pub(crate) fn check_sealed_data(input: &[u8]) {
+    let keyring = Keyring::parse(&String::from_utf8_lossy(input))
+        .or_else(|_| Keyring::parse(&("A".repeat(43) + "=")))
+        .expect("32 zeros are a key");
+    let key = keyring.first().expect("a key file has a key");
+    let sealed = key.seal(input).expect("sealing into a Vec cannot fail");
+    assert_eq!(keyring.open(&sealed).ok().as_deref(), Some(input));
+    for kept in [0, 16, 32] {
+        assert!(keyring.open(&[&sealed[..kept], input].concat()).is_err());
     }
 }

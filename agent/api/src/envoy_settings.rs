@@ -32,6 +32,7 @@ pub const ENVOY_ONLY_KEYS: [&str; 12] = [
 
 /// Query parameter for reading `proxy-defaults`. Under a rule for Envoy, the response has only
 /// `Config`, [`RESTRICTED_FIELD`] and [`NEEDS_TICKET_FIELD`], even if the entry does not exist.
+/// For a local sidecar, the response has these two fields as its agent last learned them.
 pub const BOOTSTRAP_PARAMETER: &str = "envoy-bootstrap";
 /// Response field that is true if [`static_resource_keys`] need a local flag.
 pub const RESTRICTED_FIELD: &str = "IsBootstrapRestricted";

@@ -26,7 +26,7 @@ use lictor_cluster::{
     views::{MAX_STREAM_AGE, Stream, ViewToken, Views},
 };
 use lictor_config::RuntimeConfig;
-use lictor_consensus::{BootClock, Consensus, LogWrites, PeerDirectory};
+use lictor_consensus::{BootClock, Consensus, KeyFileError, Keyring, LogWrites, PeerDirectory};
 use lictor_core::{acl::identity::InvalidIdentity, state::view::View};
 use lictor_http::{
     routes::Route,
@@ -41,12 +41,7 @@ use lictor_node::{
 use lictor_runtime::{Tasks, dedicated::DedicatedRuntime, driver_watchdog::start_watchdog};
 use lictor_server::{
     Server,
-    ca::{
-        MeshCa,
-        at_rest::{EncryptionKeyError, KeyEncryption},
-        install_crypto_provider,
-        server_tls::ListenerTls,
-    },
+    ca::{MeshCa, install_crypto_provider, server_tls::ListenerTls},
     rebuild::RebuildMonitor,
     remote_services::RemoteServices,
     replication::{Progress, Secondary},
@@ -100,7 +95,7 @@ pub enum StartError {
     Tls(#[from] TlsError),
     /// The file with the encryption key for the CA's private key is unreadable or invalid.
     #[error("connect.ca_encryption_key_file {path:?}")]
-    CaEncryptionKey { path: PathBuf, source: EncryptionKeyError },
+    CaEncryptionKey { path: PathBuf, source: KeyFileError },
     /// The Kubernetes client cannot be configured.
     #[error("configuring Kubernetes")]
     Kubernetes(#[from] KubernetesError),
@@ -140,7 +135,7 @@ pub fn validate(config: &RuntimeConfig) -> Result<(), StartError> {
         kubernetes::check(cluster)?;
     }
     if config.server {
-        load_ca_key_encryption(config)?;
+        load_keyring(config)?;
         InitialTokens::new(&config.acl, acl::hash)?;
     }
     Pools::joins(config)?;
@@ -200,8 +195,7 @@ impl Running {
         let dns = listeners::bind_dns(&config.listen, handover)?;
         let sockets = duplicate_listeners(&http, &grpc, &dns).map_err(StartError::Duplicate)?;
         let ports = Ports { sockets, dns: dns.addresses().to_vec() };
-        let zone = lictor_dns::Zone::new(&config)?;
-        let cluster = start_cluster_runtime(&config)?;
+        let (zone, cluster) = (lictor_dns::Zone::new(&config)?, start_cluster_runtime(&config)?);
         let server_rpc = cluster.enter(listeners::bind_server_rpc(&config)).await?;
         let _data_dir = data_dir::open_configured(&mut config)?;
         check_server_downtime(&config)?;
@@ -236,6 +230,7 @@ impl Running {
         };
         let (requests, received) = mpsc::channel(16);
         let agent = Arc::new(Agent {
+            tickets: lictor_local::tickets::Tickets::new(config.data_dir.as_deref()),
             config: ArcSwap::from_pointee(config),
             node_id,
             store,
@@ -360,12 +355,9 @@ fn with_secondary(
 }
 
 /// Loads the key that encrypts the CA's private key, if configured.
-fn load_ca_key_encryption(config: &RuntimeConfig) -> Result<Option<KeyEncryption>, StartError> {
-    let encryption = config.connect.ca_encryption_key_file.as_ref().map(|path| {
-        let rejected = |source| StartError::CaEncryptionKey { path: path.clone(), source };
-        KeyEncryption::load(path).map_err(rejected)
-    });
-    encryption.transpose()
+fn load_keyring(config: &RuntimeConfig) -> Result<Keyring, StartError> {
+    let Some(path) = &config.connect.ca_encryption_key_file else { return Ok(Keyring::default()) };
+    Keyring::load(path).map_err(|source| StartError::CaEncryptionKey { path: path.clone(), source })
 }
 
 /// Starts Raft and the server components that depend on it, such as the certificate authority.
@@ -377,7 +369,7 @@ async fn start_server(
     cluster: &DedicatedRuntime,
     (remote_services, kubernetes, audit): (Arc<RemoteServices>, Option<Arc<Kubernetes>>, AuditLog),
 ) -> Result<ServerRole, StartError> {
-    let encryption = load_ca_key_encryption(config)?;
+    let keyring = load_keyring(config)?;
     let initial_tokens = match config.is_secondary_server() && config.acl.replicates_tokens {
         // Create no initial tokens, because this datacenter replicates its tokens from the primary
         // datacenter.
@@ -396,6 +388,7 @@ async fn start_server(
             interval: config.raft.snapshot_interval,
             trailing: config.raft.trailing_logs,
         },
+        keyring: keyring.clone(),
         log_writes: LogWrites::Thread,
         boot_clock: BootClock::Machine,
         peers: peers.clone(),
@@ -410,7 +403,7 @@ async fn start_server(
         .with_kubernetes(kubernetes)
         .with_audit_log(audit)
         .with_configured_vault(config.connect.ca.vault.clone());
-    let authority = Arc::new(authority.with_key_encryption(encryption));
+    let authority = Arc::new(authority.with_key_encryption(keyring));
     let replication = Arc::new(Progress::default());
     let (reads, writes) = Default::default();
     Ok(ServerRole {

@@ -7,15 +7,9 @@
 //! executed. A read is also retried if the connection breaks. A write that may have been executed
 //! is never retried.
 
-use std::{
-    net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use lictor_api::server::{
@@ -94,7 +88,7 @@ pub struct Forwarder {
     node_name: String,
     hold_timeout: Duration,
     rate: Bucket,
-    restricts_aliases: AtomicBool,
+    client_rules: ArcSwap<Vec<String>>,
 }
 
 impl Forwarder {
@@ -116,7 +110,7 @@ impl Forwarder {
             node_name,
             hold_timeout,
             rate,
-            restricts_aliases: AtomicBool::new(false),
+            client_rules: ArcSwap::default(),
         }
     }
 
@@ -242,14 +236,14 @@ impl Forwarder {
         };
         let response =
             self.call(&self.connections, datacenter, RESOLVE_TIMEOUT, true, call).await?;
-        self.restricts_aliases.store(response.restricts_aliases, Ordering::Release);
+        self.client_rules.store(response.client_rules.into());
         Ok(response.state)
     }
 
-    /// Returns whether the servers enforce the security rule `alias-checks`. The value arrives with
+    /// Returns whether the servers enforce a rule for client agents. The list arrives with
     /// each token, so it is known for all cached tokens during an outage.
-    pub fn restricts_aliases(&self) -> bool {
-        self.restricts_aliases.load(Ordering::Acquire)
+    pub fn enforces(&self, rule: &str) -> bool {
+        self.client_rules.load().iter().any(|it| it == rule)
     }
 
     /// Connects to any server in `datacenter`. Returns the server's address and the connection.

@@ -5,6 +5,7 @@
 //! <data_dir>/raft/feature-level      feature level of the data, once it is above 8
 //! <data_dir>/raft/reserve            space that is released when the disk is full; see `space`
 //! <data_dir>/raft/cluster            cluster ID
+//! <data_dir>/raft/keys               IDs of the keys that the files need; see `sealing`
 //! <data_dir>/raft/owner              node ID of the last server that used the directory
 //! <data_dir>/raft/log/*.log          log segments: entries, vote and commit index
 //! <data_dir>/raft/raft.redb          legacy log; see `upgrade`
@@ -121,7 +122,7 @@ impl RaftDirectory {
         Ok(())
     }
 
-    fn has_log(&self) -> io::Result<bool> {
+    pub(super) fn has_log(&self) -> io::Result<bool> {
         match fs::read_dir(self.log_path()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Ok(self.legacy_log_path().exists())
@@ -138,7 +139,7 @@ impl RaftDirectory {
     }
 
     /// Returns the recorded feature level, or 0 if none is recorded.
-    fn read_feature_level(&self) -> io::Result<u32> {
+    pub(super) fn read_feature_level(&self) -> io::Result<u32> {
         match fs::read_to_string(self.root.join(FEATURE_LEVEL_FILE)) {
             Ok(text) => text.trim().parse().map_err(io::Error::other),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),

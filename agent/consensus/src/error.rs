@@ -7,7 +7,7 @@ use std::{io, net::SocketAddr, path::PathBuf, time::Duration};
 
 use lictor_core::feature_level::UnsupportedLevel;
 
-use super::failure::Failure;
+use super::{failure::Failure, keyring::MissingKey};
 
 /// How long log replay may make no progress before the startup of a single-server cluster fails.
 pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -42,6 +42,8 @@ pub enum StartError {
     /// The data has a higher feature level than this version.
     #[error("{path} was written by a newer version: {level}")]
     NewerLevel { path: PathBuf, level: UnsupportedLevel },
+    #[error("{path} is sealed, and {key}")]
+    Sealed { path: PathBuf, key: MissingKey },
     /// The format file is missing or invalid.
     #[error("{path} does not name a format; {REPLACE_DIRECTORY_ADVICE}")]
     UnknownFormat { path: PathBuf },

@@ -8,6 +8,7 @@
 //! - Startup: `open`, `settings`, `directory` (file layout), `upgrade` (legacy logs), `recovery`
 //!   (`peers.json`)
 //! - Storage: `log_store`, `record` (entry encoding), `snapshot`, `compaction`
+//! - Encryption: `keyring`, `sealing` (selects the key), `resealing` (replaces older data)
 //! - Disk space: `space` (measurement), `admission` (rejects writes), `space_monitor` (frees space)
 //! - Committed state: `state_machine`, `checksum` (compares servers), `level_guard` (rejects data
 //!   of newer versions)
@@ -50,6 +51,7 @@ mod directory;
 mod error;
 mod failure;
 mod identity;
+mod keyring;
 mod leadership;
 mod lease;
 mod level_guard;
@@ -63,6 +65,8 @@ mod quorum;
 pub mod read_batch;
 mod record;
 mod recovery;
+mod resealing;
+mod sealing;
 mod service;
 mod settings;
 mod snapshot;
@@ -116,6 +120,7 @@ use tokio::{
 use crate::read_batch::ReadBatcher;
 pub use error::{ConsensusError, StartError};
 pub use failure::Failure;
+pub use keyring::{Key, KeyFileError, KeyId, Keyring, MissingKey};
 pub use lease::BootClock;
 use lease::LeaderLease;
 #[doc(hidden)]
@@ -334,6 +339,15 @@ impl Consensus {
     /// Returns the cluster ID, or `None` if it is not known yet.
     pub fn cluster(&self) -> Option<Uuid> {
         self.calls.cluster.id()
+    }
+
+    pub fn keyring(&self) -> &Keyring {
+        &self.snapshots.sealing.keyring
+    }
+
+    /// Returns whether this server's files have data that its first key has not sealed yet.
+    pub fn is_resealing(&self) -> bool {
+        self.snapshots.sealing.is_pending()
     }
 
     /// Returns the gRPC service that other servers call.

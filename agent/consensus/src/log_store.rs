@@ -51,7 +51,9 @@ use super::{
 pub(super) use growth::LogGrowthTracker;
 pub(super) use open::{LogBackend, OpenedLog, convert};
 pub(super) use rewrite::MembershipRewrite;
+use segments::SegmentedLog;
 pub use segments::{LogValues, PlainLog};
+use storage::LogWriteBackend;
 use window::SharedLogState;
 pub(super) use window::entry_size;
 use writer::LogWriteJob;
@@ -169,6 +171,26 @@ impl LogReader {
         store.submit_and_wait(|done| LogWriteJob::Flush { done }).await.ok();
     }
 
+    /// Starts a segment for all later writes, and returns its number. Blocks.
+    pub(super) fn begin_segment(&self) -> io::Result<u32> {
+        let begun = self.with_segments(SegmentedLog::begin_segment_early)?;
+        let number = begun.map_err(|error| self.shared.raise_log_failure(&error))?;
+        number.ok_or_else(|| io::ErrorKind::StorageFull.into())
+    }
+
+    /// Returns the number of the oldest remaining segment. Blocks.
+    pub(super) fn remove_purged_segments(&self) -> io::Result<u32> {
+        self.with_segments(SegmentedLog::remove_purged_segments)
+    }
+
+    fn with_segments<T>(&self, step: fn(&mut SegmentedLog) -> T) -> io::Result<T> {
+        match &mut *self.shared.storage() {
+            Some(LogWriteBackend::Segments(segments)) => Ok(step(segments)),
+            Some(_) => Err(io::Error::other("restart this server to convert its legacy raft log")),
+            None => Err(writer_stopped_error()),
+        }
+    }
+
     /// Returns the entries in `range`, stopping once they reach `max_bytes`. Returns at least one
     /// entry if the range has any.
     fn entries(&self, range: &impl RangeBounds<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
@@ -180,6 +202,8 @@ impl LogReader {
         // Entries that were evicted from memory usually come from the page cache.
         if let Some(stored) = plan.disk {
             stored.read(&mut batch).map_err(|reason| self.shared.raise_log_failure(&reason))?;
+            let opened = self.shared.sealing.open_entries(&mut batch.entries);
+            opened.map_err(|error| self.shared.raise_log_failure(&error))?;
         }
         for entry in plan.recent {
             if !batch.has_room() {

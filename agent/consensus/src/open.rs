@@ -32,6 +32,7 @@ use super::{
     error::{RECOVERY_TIMEOUT, StartError},
     failure::{Failure, FailureRecorder},
     identity::ClusterIdentity,
+    keyring::Keyring,
     leadership::LeaderMonitor,
     lease::LeaderLease,
     level_guard::FeatureLevelGuard,
@@ -40,6 +41,8 @@ use super::{
     network::{PeerNetwork, SharedPeerState},
     promise::NoVotePeriod,
     recovery,
+    resealing::Resealer,
+    sealing::Sealing,
     settings::RaftSettings,
     snapshot::{LoadedSnapshot, SnapshotStore},
     space::DiskSpace,
@@ -200,6 +203,7 @@ async fn join_and_spawn_tasks(
     }
     let (leader, stop) = (consensus.leader(), consensus.tasks.shutdown().clone());
     consensus.tasks.spawn("raft.cluster", negotiator.run(leader, stop));
+    consensus.tasks.spawn_until_shutdown("raft.sealing", Resealer::new(consensus).run());
     let suspicion = DeadLeaderDetector::new(consensus);
     consensus.tasks.spawn_until_shutdown("raft.suspicion", suspicion.run());
     consensus.tasks.spawn_until_shutdown("raft.ticks", RaftTimerPauser::new(consensus).run());
@@ -215,8 +219,8 @@ async fn load_stored_data(
     fault: &FailureRecorder,
 ) -> Result<StoredData, StartError> {
     let (data_dir, node_id) = (settings.data_dir.clone(), settings.node_id.clone());
-    let (writes, fault) = (settings.log_writes, fault.clone());
-    run_blocking(move || open_data_directory(data_dir, &node_id, writes, fault)).await
+    let (writes, keyring, fault) = (settings.log_writes, settings.keyring.clone(), fault.clone());
+    run_blocking(move || open_data_directory(data_dir, &node_id, writes, keyring, fault)).await
 }
 
 async fn run_blocking<T: Send + 'static>(
@@ -229,11 +233,13 @@ fn open_data_directory(
     data_dir: Option<PathBuf>,
     node_id: &str,
     writes: LogWrites,
+    keyring: Keyring,
     fault: FailureRecorder,
 ) -> Result<StoredData, StartError> {
     let directory = data_dir.as_deref().map(RaftDirectory::open).transpose()?;
+    let sealing = Arc::new(Sealing::open(directory.clone(), keyring)?);
     if let Some(directory) = &directory {
-        recovery::apply_peers_file(directory, node_id)?;
+        recovery::apply_peers_file(directory, node_id, &sealing.keyring)?;
     }
     let medium = match &directory {
         Some(directory) => upgrade::select_log_backend(directory, false)?,
@@ -242,17 +248,23 @@ fn open_data_directory(
     let cluster = ClusterIdentity::open(directory.as_ref().map(RaftDirectory::cluster_id_path))?;
     let space =
         Arc::new(directory.as_ref().map(|it| DiskSpace::open(it.root())).unwrap_or_default());
-    let log = LogStore::open(&medium, writes, space.clone(), fault.clone())?;
+    let log = LogStore::open(&medium, writes, space.clone(), sealing.clone(), fault.clone())?;
     let owner = directory.as_ref().map(RaftDirectory::read_owner_id).transpose()?.flatten();
     let snapshots = directory.as_ref().map(RaftDirectory::snapshots_path);
-    let (snapshots, loaded) =
-        SnapshotStore::open(snapshots, log.purged, log.reader.growth(), space, fault)?;
+    let (snapshots, loaded) = SnapshotStore::open(
+        snapshots,
+        log.purged,
+        log.reader.growth(),
+        space,
+        sealing.clone(),
+        fault,
+    )?;
     let is_own = owner.is_some_and(|owner| owner == node_id);
     Ok(StoredData { cluster, log, snapshots, loaded, directory, is_own })
 }
 
-/// Checks that the stored Raft data belongs to this server, and writes this server's node ID to the
-/// directory's owner file.
+/// Checks that the stored Raft data belongs to this server, and records this server's node ID and
+/// encryption key in the directory.
 async fn claim_data_directory(
     settings: &RaftSettings,
     id: ServerId,
@@ -265,6 +277,11 @@ async fn claim_data_directory(
         let node_id = settings.node_id.clone();
         run_blocking(move || directory.set_owner(&node_id)).await?;
     }
+    let (snapshots, path) =
+        (stored.snapshots.clone(), settings.data_dir.clone().unwrap_or_default());
+    let activate = move || snapshots.space.write_using_reserve(|| snapshots.sealing.activate());
+    run_blocking(move || activate().map_err(|source| StartError::Directory { path, source }))
+        .await?;
     Ok(role)
 }
 

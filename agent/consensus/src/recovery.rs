@@ -50,6 +50,7 @@ use serde::Deserialize;
 use super::{
     directory::RaftDirectory,
     error::StartError,
+    keyring::Keyring,
     log_store::MembershipRewrite,
     snapshot,
     types::{Membership, ServerId, ServerNode},
@@ -70,7 +71,11 @@ struct Peer {
 ///
 /// # Errors
 /// [`StartError::Peers`] if the file is invalid. The membership is then unchanged.
-pub(super) fn apply_peers_file(directory: &RaftDirectory, this: &str) -> Result<(), StartError> {
+pub(super) fn apply_peers_file(
+    directory: &RaftDirectory,
+    this: &str,
+    keyring: &Keyring,
+) -> Result<(), StartError> {
     let path = directory.root().join("peers.json");
     let text = match lictor_api::text_file::read_bytes(&path) {
         Ok(text) => text,
@@ -83,13 +88,15 @@ pub(super) fn apply_peers_file(directory: &RaftDirectory, this: &str) -> Result<
     let log = MembershipRewrite::open(&directory.log_path())?;
     let known = match log.membership().cloned() {
         Some(known) => known,
-        None => snapshot::last_membership(&directory.snapshots_path())?.unwrap_or_default(),
+        None => {
+            snapshot::last_membership(&directory.snapshots_path(), keyring)?.unwrap_or_default()
+        }
     };
     if known.nodes().next().is_none() {
         return Err(invalid("this server has no cluster data to recover".to_owned()));
     }
     let membership = build_membership(&peers, &known).map_err(invalid)?;
-    snapshot::replace_membership(&directory.snapshots_path(), &membership)?;
+    snapshot::replace_membership(&directory.snapshots_path(), &membership, keyring)?;
     let last = log.last();
     log.replace_membership(&membership)?;
     fs::remove_file(&path)

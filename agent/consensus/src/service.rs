@@ -308,7 +308,7 @@ async fn receive_snapshot(
     if received < length {
         return Err(Status::data_loss("snapshot is truncated"));
     }
-    Ok(incoming.into_source())
+    incoming.into_source().map_err(snapshot_write_status)
 }
 
 /// Verifies a received snapshot, and returns it with its metadata.

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
-use super::{lease::BootClock, log_writes::LogWrites, network::PeerDirectory};
+use super::{keyring::Keyring, lease::BootClock, log_writes::LogWrites, network::PeerDirectory};
 
 /// Controls when snapshots are taken and the log is purged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +39,7 @@ pub struct RaftSettings {
     /// Scales the heartbeat interval and election timeout (`performance.raft_multiplier`), from 1
     /// to 10.
     pub multiplier: u32,
+    pub keyring: Keyring,
     pub compaction: Compaction,
     pub log_writes: LogWrites,
     /// The clock that measures the leader lease.

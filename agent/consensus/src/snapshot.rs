@@ -10,11 +10,12 @@
 //! low, only one snapshot is kept (`space_monitor`). A snapshot file is never held in memory as a
 //! whole, even during a [`transfer`].
 
+mod file;
 mod transfer;
 
 use std::{
     fs::{self, File},
-    io::{self, Read, Write},
+    io::{self, Read},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicU64},
 };
@@ -34,13 +35,16 @@ use tokio::{
     time::Instant,
 };
 
+use file::SnapshotFile;
 pub(super) use transfer::{OutgoingSnapshots, ReceivedSnapshotFile, stream_chunks};
 
 use super::{
     directory::replace_file_with,
     error::StartError,
     failure::{Failure, FailureRecorder, display_location},
+    keyring::{Key, Keyring},
     log_store::LogGrowthTracker,
+    sealing::Sealing,
     space::{DiskSpace, DiskSpaceClaim},
     types::{LogId, Membership, SnapshotMeta, StoredMembership},
 };
@@ -57,7 +61,7 @@ const MAX_SNAPSHOTS: usize = 2;
 #[derive(Debug, Clone)]
 pub(super) enum SnapshotSource {
     /// A file managed by [`SnapshotStore`].
-    File(PathBuf),
+    File(SnapshotFile),
     /// A temporary file received from another server. Deleted when the last reference is dropped.
     Received(Arc<ReceivedSnapshotFile>),
     /// The contents of a snapshot file, in memory.
@@ -67,7 +71,7 @@ pub(super) enum SnapshotSource {
 /// A failure to read a snapshot file.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SnapshotFileError {
-    #[error("failed to read snapshot")]
+    #[error(transparent)]
     Read(#[from] io::Error),
     /// The file is truncated, corrupt or not a snapshot.
     #[error("snapshot header is damaged")]
@@ -108,6 +112,7 @@ pub(super) struct SnapshotStore {
     /// Notifies subscribers after each attempt to save a snapshot, successful or not.
     pub(super) attempts: watch::Sender<()>,
     pub(super) space: Arc<DiskSpace>,
+    pub(super) sealing: Arc<Sealing>,
     /// Counter that gives received snapshots unique file names.
     received: AtomicU64,
     pub(super) growth: Arc<LogGrowthTracker>,
@@ -124,6 +129,7 @@ impl SnapshotStore {
         purged: Option<LogId>,
         growth: Arc<LogGrowthTracker>,
         space: Arc<DiskSpace>,
+        sealing: Arc<Sealing>,
         fault: FailureRecorder,
     ) -> Result<(Arc<Self>, LoadedSnapshot), StartError> {
         let mut kept = Vec::new();
@@ -135,11 +141,12 @@ impl SnapshotStore {
             .collect::<Result<Vec<_>, _>>()?
             .concat()
         {
+            let source = SnapshotSource::file(&path, &sealing.keyring);
             let meta = match &newest {
                 // Read only the header of an older snapshot, which is enough to determine how much
                 // of the log to keep.
-                Some(_) => SnapshotSource::File(path.clone()).meta(),
-                None => SnapshotSource::File(path.clone()).load().map(|loaded| {
+                Some(_) => source.meta(),
+                None => source.load().map(|loaded| {
                     let meta = loaded.meta.clone();
                     newest = Some(loaded);
                     meta
@@ -149,7 +156,7 @@ impl SnapshotStore {
                 check_level(&path, &loaded.state)?;
             }
             match meta {
-                Ok(meta) => kept.push(StoredSnapshot { meta, source: SnapshotSource::File(path) }),
+                Ok(meta) => kept.push(StoredSnapshot { meta, source }),
                 Err(error) => {
                     tracing::warn!(path = %path.display(), %error, "ignoring unusable snapshot");
                     damaged.get_or_insert((path, error));
@@ -175,6 +182,7 @@ impl SnapshotStore {
             saved: Notify::new(),
             attempts: watch::Sender::new(()),
             space,
+            sealing,
             received: AtomicU64::new(0),
             growth,
         };
@@ -191,6 +199,28 @@ impl SnapshotStore {
     pub(super) fn remove_older_snapshot(&self) {
         if let Err(error) = self.keep_newest(&mut self.lock(), 1) {
             tracing::warn!(%error, "failed to delete the spare snapshot");
+        }
+    }
+
+    /// Returns whether the newest snapshot uses the current key. Blocks.
+    pub(super) fn is_newest_sealed(&self) -> io::Result<bool> {
+        match self.newest() {
+            Some((_, SnapshotSource::File(file))) => self.is_sealed(&file.path),
+            _ => Ok(false),
+        }
+    }
+
+    /// Like [`Self::is_newest_sealed`], for all files, including damaged and incomplete ones.
+    pub(super) fn are_all_sealed(&self) -> io::Result<bool> {
+        let Some(directory) = &self.directory else { return Ok(true) };
+        list_files(directory)?.iter().try_fold(true, |all, path| Ok(all && self.is_sealed(path)?))
+    }
+
+    fn is_sealed(&self, path: &Path) -> io::Result<bool> {
+        match SnapshotFile::new(path, &self.sealing.keyring).key_id() {
+            // It was just renamed or replaced.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            id => Ok(id? == self.sealing.key().map(Key::id)),
         }
     }
 
@@ -232,14 +262,14 @@ impl SnapshotStore {
             (directory.join(file_name(meta)), encode_header(meta)?, state.encoder()?);
         let length = header.len() as u64 + encoder.length();
         self.space.set_state_size(state, length);
-        let claim = self.claim_disk_space(length)?;
-        let written = replace_file_with(&path, |file| {
-            claim.allocate(file)?;
-            file.write_all(&header)?;
-            encoder.write(file)
+        let key = self.sealing.key();
+        let claim = self.claim_disk_space(file::stored_length(key, length))?;
+        let written = replace_file_with(&path, |to| {
+            claim.allocate(to)?;
+            file::write(to, key, &header, &encoder)
         });
         self.space.usage().snapshot_failed_at = written.is_err().then(Instant::now);
-        written.and_then(|()| keep(SnapshotSource::File(path)))
+        written.and_then(|()| keep(SnapshotSource::file(&path, &self.sealing.keyring)))
     }
 
     /// Durably stores a snapshot received from another server, without re-encoding it. Blocks.
@@ -254,7 +284,7 @@ impl SnapshotStore {
                 File::open(file.path())?.sync_all()?;
                 fs::rename(file.path(), &path)?;
                 File::open(directory)?.sync_all()?;
-                SnapshotSource::File(path)
+                SnapshotSource::file(&path, &self.sealing.keyring)
             }
             (source, _) => source,
         };
@@ -286,7 +316,7 @@ impl SnapshotStore {
             return Ok(());
         };
         for path in list_files(directory)?.into_iter().filter(|path| is_snapshot(path)) {
-            if path < *oldest {
+            if path < oldest.path {
                 fs::remove_file(path)?;
             }
         }
@@ -305,6 +335,10 @@ impl SnapshotStore {
 }
 
 impl SnapshotSource {
+    fn file(path: &Path, keyring: &Keyring) -> Self {
+        Self::File(SnapshotFile::new(path, keyring))
+    }
+
     /// Reads, verifies and decodes the snapshot. Blocks.
     pub(super) fn load(&self) -> Result<LoadedSnapshot, SnapshotFileError> {
         let mut reader = self.open()?;
@@ -330,28 +364,30 @@ impl SnapshotSource {
     }
 
     pub(super) fn length(&self) -> io::Result<u64> {
-        Ok(match self {
-            Self::File(path) => fs::metadata(path)?.len(),
-            Self::Received(file) => fs::metadata(file.path())?.len(),
-            Self::Memory(bytes) => bytes.len() as u64,
-        })
+        match self {
+            Self::File(file) => file.length(),
+            Self::Received(file) => file.0.length(),
+            Self::Memory(bytes) => Ok(bytes.len() as u64),
+        }
     }
 
     fn open(&self) -> io::Result<Box<dyn Read + Send>> {
-        let path = match self {
-            Self::File(path) => path,
-            Self::Received(file) => file.path(),
-            Self::Memory(bytes) => return Ok(Box::new(io::Cursor::new(bytes.clone()))),
-        };
-        Ok(Box::new(File::open(path)?))
+        match self {
+            Self::File(file) => file.open(),
+            Self::Received(file) => file.0.open(),
+            Self::Memory(bytes) => Ok(Box::new(io::Cursor::new(bytes.clone()))),
+        }
     }
 }
 
 /// Returns the membership of the newest valid snapshot in `directory`. Blocks.
-pub(super) fn last_membership(directory: &Path) -> Result<Option<Membership>, StartError> {
+pub(super) fn last_membership(
+    directory: &Path,
+    keyring: &Keyring,
+) -> Result<Option<Membership>, StartError> {
     let usable = list_snapshots(directory)?
         .into_iter()
-        .find_map(|path| SnapshotSource::File(path).load().ok());
+        .find_map(|path| SnapshotSource::file(&path, keyring).load().ok());
     Ok(usable.map(|loaded| loaded.meta.last_membership.membership().clone()))
 }
 
@@ -364,17 +400,18 @@ pub(super) fn last_membership(directory: &Path) -> Result<Option<Membership>, St
 pub(super) fn replace_membership(
     directory: &Path,
     membership: &Membership,
+    keyring: &Keyring,
 ) -> Result<(), StartError> {
     for path in list_snapshots(directory)? {
         let failed = |source| StartError::Directory { path: path.clone(), source };
-        let Ok(LoadedSnapshot { mut meta, state }) = SnapshotSource::File(path.clone()).load()
+        let Ok(LoadedSnapshot { mut meta, state }) = SnapshotSource::file(&path, keyring).load()
         else {
             continue;
         };
         check_level(&path, &state)?;
         let log_id = *meta.last_membership.log_id();
         meta.last_membership = StoredMembership::new(log_id, membership.clone());
-        write_snapshot_file(&path, &meta, &state).map_err(failed)?;
+        rewrite(&path, keyring, &meta, &state).map_err(failed)?;
     }
     Ok(())
 }
@@ -392,11 +429,11 @@ fn is_snapshot(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "snap")
 }
 
-fn write_snapshot_file(path: &Path, meta: &SnapshotMeta, state: &State) -> io::Result<()> {
-    replace_file_with(path, |file| {
-        file.write_all(&encode_header(meta)?)?;
-        state.encoder()?.write(file)
-    })
+/// Keeps the file's key, because `raft/keys` may not list the first key yet.
+fn rewrite(path: &Path, keyring: &Keyring, meta: &SnapshotMeta, state: &State) -> io::Result<()> {
+    let key = SnapshotFile::new(path, keyring).key_id()?.map(|id| keyring.get(id));
+    let key = key.transpose().map_err(io::Error::other)?;
+    replace_file_with(path, |to| file::write(to, key, &encode_header(meta)?, &state.encoder()?))
 }
 
 /// Encodes the prefix and header that precede the state.

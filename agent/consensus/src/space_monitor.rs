@@ -124,19 +124,27 @@ impl SpaceMonitor {
         let is_behind = self.snapshots.newest_index() < self.store.snapshot().raft_index();
         if is_purged && is_behind && self.space.measure().needs_snapshot_to_free_space() {
             self.space.usage().is_compacting = true;
-            let mut attempts = self.snapshots.attempts.subscribe();
-            if self.engine.trigger().snapshot().await.is_ok() {
-                timeout(SNAPSHOT_TIMEOUT, attempts.changed()).await.ok();
-            }
+            self.take_snapshot().await;
             self.keep_only_newest_snapshot().await;
         }
         self.space.measure();
         self.space.usage().is_compacting = false;
     }
 
+    pub(super) fn has_applied(&self, index: u64) -> bool {
+        self.store.snapshot().raft_index() >= index.max(1)
+    }
+
+    pub(super) async fn take_snapshot(&self) {
+        let mut attempts = self.snapshots.attempts.subscribe();
+        if self.engine.trigger().snapshot().await.is_ok() {
+            timeout(SNAPSHOT_TIMEOUT, attempts.changed()).await.ok();
+        }
+    }
+
     /// Deletes the older snapshot, and purges the log entries that the newest snapshot covers.
     /// Returns whether all of those entries were purged.
-    async fn keep_only_newest_snapshot(&self) -> bool {
+    pub(super) async fn keep_only_newest_snapshot(&self) -> bool {
         if self.space.usage().has_spare_snapshot {
             let snapshots = self.snapshots.clone();
             task::spawn_blocking(move || snapshots.remove_older_snapshot()).await.ok();

@@ -261,7 +261,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // Ignore the minimum interval between snapshots if the log's size requires a snapshot.
         // Large values could otherwise fill the disk before the interval ends.
         let is_early = self.last_begun.is_some_and(|begun| begun.elapsed() < self.interval)
-            && !self.snapshots.growth.is_due();
+            && !self.snapshots.growth.is_due()
+            && !self.snapshots.sealing.needs_snapshot();
         let force = force || self.snapshots.space.usage().needs_snapshot_to_free_space();
         if !force && (is_early || Instant::now() < *self.pace.borrow()) {
             return None;

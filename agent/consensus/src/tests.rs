@@ -21,11 +21,13 @@ mod history;
 mod identity;
 mod levels;
 mod recovery;
+mod sealing;
 mod suspicion;
 mod ticks;
 mod transfer;
 
 use super::*;
+use crate::keyring::tests::keyring;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 const NODE_ID: &str = "1b4e28ba-2fa1-11d2-883f-0016d3cca427";
@@ -39,6 +41,7 @@ fn test_settings(data_dir: Option<&Path>) -> RaftSettings {
         bootstrap_expect: 1,
         multiplier: 1,
         compaction: Compaction::default(),
+        keyring: Keyring::default(),
         log_writes: LogWrites::Thread,
         boot_clock: BootClock::Machine,
         peers: PeerDirectory::none("dc1"),
@@ -46,8 +49,13 @@ fn test_settings(data_dir: Option<&Path>) -> RaftSettings {
 }
 
 async fn start(data_dir: Option<&Path>) -> (Arc<Consensus>, Arc<Store>) {
+    start_with_keys(data_dir, &[]).await
+}
+
+async fn start_with_keys(data_dir: Option<&Path>, keys: &[u8]) -> (Arc<Consensus>, Arc<Store>) {
     let store = Arc::new(Store::default());
-    let consensus = Consensus::start(test_settings(data_dir), store.clone()).await.unwrap();
+    let settings = RaftSettings { keyring: keyring(keys), ..test_settings(data_dir) };
+    let consensus = Consensus::start(settings, store.clone()).await.unwrap();
     (Arc::new(consensus), store)
 }
 

@@ -125,6 +125,8 @@ pub const CONSUL_ORIGIN_LEVEL: u32 = 17;
 pub const SECURITY_PROFILE_LEVEL: u32 = 17;
 /// The feature level that adds the table of certificate holders.
 pub const HOLDERS_LEVEL: u32 = 17;
+/// The feature level from which a server with an encryption key seals its files and archives.
+pub const SEALING_LEVEL: u32 = 17;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

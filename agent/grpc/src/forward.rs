@@ -188,7 +188,11 @@ impl Forward {
                 snapshot.transpose().map_err(|error| Status::internal(error.to_string()))?;
             Ok(Response::new(v1::ResolveTokenResponse {
                 state: snapshot.map(Into::into).or(global),
-                restricts_aliases: state.cluster.security.enforces(Rule::AliasChecks),
+                client_rules: [Rule::AliasChecks, Rule::EnvoyBootstrap, Rule::EnvoyToken]
+                    .into_iter()
+                    .filter(|it| state.cluster.security.enforces(*it))
+                    .map(|it| it.name().to_owned())
+                    .collect(),
             }))
         })
     }

@@ -90,9 +90,10 @@ pub fn server_services(api: &Api, server: &Arc<Server>, shutdown: &CancellationT
         let server = server.clone();
         move |request| check_cluster_id_header(&server, &request, code).map(|()| request)
     };
-    peer_service::server_to_server_routes(server)
+    let between_agents = peer_service::server_to_server_routes(server)
+        .add_service(InterceptedService::new(forward, within_cluster(Code::FailedPrecondition)));
+    crate::audit::with_denials(agent, between_agents)
         .add_service(replication)
-        .add_service(InterceptedService::new(forward, within_cluster(Code::FailedPrecondition)))
         // The mesh service reports a cluster ID mismatch as UNAVAILABLE, which makes a sidecar
         // retry. FAILED_PRECONDITION would make the sidecar exit.
         .add_service(InterceptedService::new(mesh, within_cluster(Code::Unavailable)))

@@ -152,7 +152,7 @@ impl Replication {
             let encoded = encoded.map_err(|error| Status::internal(error.to_string()))?;
             Ok(Response::new(v1::ResolveTokenResponse {
                 state: encoded.map(Into::into),
-                restricts_aliases: false,
+                client_rules: Vec::new(),
             }))
         })
     }

@@ -180,7 +180,7 @@ impl XdsServer {
             None => opening,
         };
         let stream = EnvoyStream::new(self.agent.clone(), watch, reporter, opening)?;
-        Ok(stream_response(stream.into_responses(self.shutdown.clone())))
+        Ok(stream_response(crate::audit::with_caller(stream.into_responses(self.shutdown.clone()))))
     }
 }
 

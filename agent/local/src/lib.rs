@@ -39,6 +39,7 @@ use std::{
 use arc_swap::ArcSwap;
 use lictor_api::{
     CheckId, NodeName, ServiceId,
+    contract::META_SERVER_NAMES,
     types::{
         agent::{CheckDefinition, ServiceDefinition},
         catalog::{Node, NodeService},
@@ -106,6 +107,8 @@ pub struct LocalState {
     sync_requested: Notify,
     /// The error message with which the servers most recently rejected a local service or check.
     refusal: Mutex<Option<String>>,
+    /// The value of [`META_SERVER_NAMES`]. It outlives reloads.
+    server_names: Mutex<String>,
     node_id: String,
 }
 
@@ -133,6 +136,7 @@ impl LocalState {
             synced: watch::Sender::new(0),
             sync_requested: Notify::new(),
             refusal: Mutex::default(),
+            server_names: Mutex::default(),
             node_id: node_id.to_owned(),
         };
         // Restore the persisted services before loading the configuration. Otherwise a sidecar from
@@ -389,6 +393,23 @@ impl LocalState {
     /// Returns this agent's node as registered in the catalog.
     pub fn node(&self) -> Arc<Node> {
         self.settings.load().node.clone()
+    }
+
+    /// Sets the certificate names that this server publishes in the catalog.
+    pub fn set_server_names(&self, names: &[String]) {
+        let names = names.join(",");
+        let previous = std::mem::replace(&mut *lock(&self.server_names), names.clone());
+        if previous != names {
+            self.changes.send_modify(|_| {});
+        }
+    }
+
+    fn node_with_server_names(&self) -> Arc<Node> {
+        let (mut node, names) = (self.node(), lock(&self.server_names).clone());
+        if !names.is_empty() {
+            Arc::make_mut(&mut node).meta.insert(META_SERVER_NAMES.to_owned(), names);
+        }
+        node
     }
 
     /// Returns the current restrictions on the addresses that checks may connect to.

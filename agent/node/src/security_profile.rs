@@ -21,6 +21,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Agent {
+    /// Needs no request to a server. A client agent knows only the rules that it applies itself.
+    pub fn enforces(&self, rule: Rule) -> bool {
+        match self.server() {
+            Some(_) => self.store.snapshot().cluster.security.enforces(rule),
+            None => self.forwarder.enforces(rule.name()),
+        }
+    }
+
     /// The leader's task. Never returns.
     pub async fn maintain_security_profile(&self) {
         let mut reloaded = self.reloaded.subscribe();

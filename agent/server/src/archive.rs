@@ -15,11 +15,14 @@
 //! Archives are streamed and never held in memory as a whole. A decoded state is held in memory, so
 //! [`max_state_bytes`] depends on the available memory.
 //!
-//! An archive contains the CA's private key, so archive files are readable only by their owner.
+//! An archive contains secrets, so its file is readable only by its owner. A server with an
+//! encryption key also seals them.
 
 mod file;
+mod sealing;
 
 use std::{
+    cell::Cell,
     collections::BTreeMap,
     fmt,
     io::{self, BufReader, Read, Write},
@@ -27,19 +30,22 @@ use std::{
 
 use aws_lc_rs::digest;
 use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
+use lictor_consensus::Keyring;
 use lictor_core::{
     checksum_io::{Checksum, Checksummed},
     feature_level::UnsupportedLevel,
     state::{
         State,
-        snapshot::{self, SnapshotError},
+        snapshot::{self, SealedSecrets, SnapshotError},
     },
 };
 use lictor_runtime::{files::is_disk_full, memory::memory_bytes};
 use serde::{Deserialize, Serialize};
 use tar::EntryType;
 
-use crate::consul_import::{self, CONSUL_STATE_PREFIX, ImportError, ImportReport};
+use crate::consul_import::{
+    self, CONSUL_STATE_PREFIX, ImportError, ImportReport, MAX_RECORD_BYTES,
+};
 pub use file::{ArchiveDraft, UNVERIFIED_FILE_SUFFIX, UploadedArchive, create_unlinked_file};
 
 /// Smallest value that [`max_state_bytes`] returns, even on a machine with little memory.
@@ -201,13 +207,14 @@ pub fn max_archive_bytes() -> u64 {
 /// are reported as [`ArchiveError::Read`].
 pub fn pack<W: Write>(
     state: &State,
+    keyring: &Keyring,
     term: u64,
     servers: Vec<ArchivedRaftServer>,
     unix_millis: u64,
     to: W,
 ) -> Result<W, ArchiveError> {
     let state = state.without_pending_restore();
-    let encoder = state.encoder()?;
+    let encoder = sealing::encoder(&state, keyring)?;
     let meta = ArchiveMetadata {
         version: ARCHIVE_FORMAT_VERSION,
         id: format!("{term}-{}-{unix_millis}", state.index),
@@ -243,16 +250,38 @@ pub fn pack<W: Write>(
     Ok(tar.into_inner()?.finish()?)
 }
 
-/// Reads and verifies a whole archive, and decodes its state.
+/// Reads and verifies a whole archive, and decodes its state without the sealed secrets.
 pub fn unpack(archive: impl Read) -> Result<UnpackedArchive, ArchiveError> {
+    unpack_with(archive, SealedSecrets::Omit)
+}
+
+/// Like [`unpack`], but with all secrets. Also returns whether they were sealed.
+pub fn unseal(
+    archive: impl Read,
+    keyring: &Keyring,
+) -> Result<(UnpackedArchive, bool), ArchiveError> {
+    let was_sealed = Cell::new(false);
+    let open = |sealed: &[u8]| {
+        was_sealed.set(true);
+        sealing::open(sealed, keyring, max_state_bytes())
+    };
+    Ok((unpack_with(archive, SealedSecrets::Open(&open))?, was_sealed.get()))
+}
+
+fn unpack_with(
+    archive: impl Read,
+    secrets: SealedSecrets<'_>,
+) -> Result<UnpackedArchive, ArchiveError> {
+    let decode = |format, encoded: &mut dyn Read| decode_state(format, encoded, secrets);
     let (meta, (mut state, import)) =
-        read_archive_and_decode_state(archive, max_state_bytes(), decode_state)?;
+        read_archive_and_decode_state(archive, max_state_bytes(), decode)?;
     if import.is_some() {
         // Consul's clients may have seen any index up to that of the last log entry.
         state.index = state.index.max(meta.index);
     } else {
         UnsupportedLevel::check(state.cluster.feature_level).map_err(ArchiveError::Level)?;
         check_meta_field("index", meta.index, state.index)?;
+        check_entry_sizes(&state, MAX_RECORD_BYTES as u64)?;
     }
     Ok(UnpackedArchive { meta, state, import })
 }
@@ -272,11 +301,14 @@ enum StateFormat {
 fn decode_state(
     format: StateFormat,
     encoded: &mut dyn Read,
+    secrets: SealedSecrets<'_>,
 ) -> Result<(State, Option<ImportReport>), ArchiveError> {
     match format {
-        StateFormat::Lictor => {
-            Ok((State::read_snapshot(encoded).map_err(snapshot_error_to_archive_error)?, None))
-        }
+        StateFormat::Lictor => Ok((
+            State::read_sealed_snapshot(encoded, secrets)
+                .map_err(snapshot_error_to_archive_error)?,
+            None,
+        )),
         StateFormat::Consul => {
             let max_memory_bytes = max_state_bytes() * DECODED_MEMORY_PER_STATE_BYTE;
             let (state, report) = consul_import::convert_consul_state(encoded, max_memory_bytes)?;
@@ -299,7 +331,7 @@ fn verify_state(format: StateFormat, encoded: &mut dyn Read) -> Result<(), Archi
 fn read_archive_and_decode_state<T>(
     archive: impl Read,
     max_bytes: u64,
-    decode: fn(StateFormat, &mut dyn Read) -> Result<T, ArchiveError>,
+    decode: impl Fn(StateFormat, &mut dyn Read) -> Result<T, ArchiveError>,
 ) -> Result<(ArchiveMetadata, T), ArchiveError> {
     let (mut decoded, mut size) = (Err(ArchiveError::Missing(STATE_FILE_NAME)), 0);
     let meta =
@@ -336,6 +368,14 @@ fn snapshot_error_to_archive_error(error: SnapshotError) -> ArchiveError {
         SnapshotError::Io(error) => ArchiveError::Read(error),
         other => ArchiveError::State(other),
     }
+}
+
+/// Neither a write nor an import from Consul can store an entry above [`MAX_RECORD_BYTES`].
+fn check_entry_sizes(state: &State, limit: u64) -> Result<(), ArchiveError> {
+    let mut sizes = state.kv.list("").map(|it| (it.key.len() + it.value.len()) as u64);
+    let oversized = sizes.find(|it| *it > limit);
+    oversized
+        .map_or(Ok(()), |bytes| Err(ArchiveError::TooLarge { name: "a KV entry", bytes, limit }))
 }
 
 fn check_meta_field(field: &'static str, named: u64, found: u64) -> Result<(), ArchiveError> {

@@ -9,7 +9,7 @@
 //! See Consul "Connect certificate authority" and "Connect certificates". The root is either built
 //! in or held by Vault. A secondary datacenter signs with an intermediate of the primary.
 
-pub mod at_rest;
+mod at_rest;
 mod audit;
 mod backup;
 pub mod expiry;
@@ -53,6 +53,7 @@ use lictor_api::{
     },
 };
 use lictor_auth::kubernetes::Kubernetes;
+use lictor_consensus::Keyring;
 use lictor_core::{
     feature_level::WRITTEN_FORM_LEVEL,
     fsm::{CaCommand, Command},
@@ -63,7 +64,6 @@ use lictor_transport::tls::auto_encrypt::{SignRequest, SignedCertificate};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Server, ServerError};
-use at_rest::KeyEncryption;
 use leaf::LeafCache;
 use limiter::{Priority, SigningLimiter};
 use roots::NewRoot;
@@ -158,8 +158,8 @@ pub enum CaError {
     /// The CA's signing key was encrypted with a key that differs from this server's encryption
     /// key.
     #[error(
-        "the certificate authority's key was encrypted with another key than the one in \
-         connect.ca_encryption_key_file"
+        "the certificate authority's key was encrypted with another key than those in \
+         connect.ca_encryption_key_file: add it as another line"
     )]
     OtherEncryptionKey,
     /// Encrypting the signing key failed. Nothing was stored.
@@ -214,7 +214,7 @@ pub struct MeshCa {
     signing_limiter: SigningLimiter,
     leaf_cache: LeafCache,
     pub token_streams: Arc<token_streams::TokenStreams>,
-    encryption: Option<KeyEncryption>,
+    keyring: Keyring,
     audit: lictor_telemetry::audit::AuditLog,
     vault_error: ArcSwapOption<String>,
     external_expiries: ArcSwap<external_expiry::ExternalExpiries>,
@@ -233,7 +233,7 @@ impl MeshCa {
             signing_limiter: SigningLimiter::default(),
             leaf_cache: LeafCache::default(),
             token_streams: Arc::default(),
-            encryption: None,
+            keyring: Keyring::default(),
             audit: <_>::default(),
             vault_error: ArcSwapOption::empty(),
             external_expiries: ArcSwap::default(),

@@ -21,6 +21,7 @@ use std::{
 use futures_util::TryFutureExt as _;
 use lictor_api::query::{Consistency, QueryMeta};
 use lictor_cluster::message::Parts;
+use lictor_consensus::Keyring;
 use lictor_core::{
     feature_level::LARGE_STATE_LEVEL,
     fsm::{
@@ -95,11 +96,14 @@ enum RestoreSource {
     Archive(UploadedArchive),
     /// The converted state of an archive that Consul saved.
     Converted(Vec<u8>),
+    /// The log gets the opened secrets, which each server seals with its own key.
+    Unsealed(Box<State>),
 }
 
 /// A point-in-time copy of the replicated state.
 pub struct CapturedServerState {
     state: Arc<State>,
+    keyring: Keyring,
     term: u64,
     servers: Vec<ArchivedRaftServer>,
     unix_millis: u64,
@@ -110,7 +114,7 @@ impl CapturedServerState {
     ///
     /// This call blocks, and uses about one second of CPU time per 50 MB.
     pub fn write_archive<W: Write>(self, to: W) -> Result<W, ArchiveError> {
-        archive::pack(&self.state, self.term, self.servers, self.unix_millis, to)
+        archive::pack(&self.state, &self.keyring, self.term, self.servers, self.unix_millis, to)
     }
 }
 
@@ -146,7 +150,8 @@ impl Server {
         });
         let (servers, term) = (servers.collect(), self.consensus().term());
         let meta = self.query_meta(consistency, state.index);
-        Ok((meta, CapturedServerState { state, term, servers, unix_millis: current_unix_millis() }))
+        let (keyring, unix_millis) = (self.consensus().keyring().clone(), current_unix_millis());
+        Ok((meta, CapturedServerState { state, keyring, term, servers, unix_millis }))
     }
 
     /// Restores a snapshot archive on every server. If Consul saved the archive, returns warnings
@@ -171,8 +176,9 @@ impl Server {
         let restore = move || -> Result<RestoreResponse, SnapshotError> {
             let _restore_guard = restore_guard;
             // Decode the state only to verify it. Each server decodes it again from the log.
-            let UnpackedArchive { meta, state, import } =
-                archive::unpack(archive.open().map_err(ArchiveError::Read)?)?;
+            let file = archive.open().map_err(ArchiveError::Read)?;
+            let (UnpackedArchive { meta, state, import }, was_sealed) =
+                archive::unseal(file, server.consensus().keyring())?;
             let risks = import.as_ref().map(ImportReport::security_warnings).unwrap_or_default();
             if weaker_security == WeakerSecurity::Refuse && !risks.is_empty() {
                 return Err(SnapshotError::WeakerSecurity(risks));
@@ -186,6 +192,8 @@ impl Server {
             let (level, source) = if import.is_some() {
                 let level = restore::import_feature_level(&state);
                 (level, RestoreSource::Converted(server.encode_import(state)?))
+            } else if was_sealed {
+                (restore::feature_level(&state), RestoreSource::Unsealed(state.into()))
             } else {
                 let level = restore::feature_level(&state);
                 drop(state);
@@ -204,7 +212,7 @@ impl Server {
                 tracing::warn!(snapshot = meta.id, "Consul snapshot: {warning}");
             }
             let kept = kept.iter().map(|it| it.description().to_owned()).collect();
-            Ok(RestoreResponse { warnings, kept, replication_warning: None })
+            Ok(RestoreResponse { warnings, kept, ..RestoreResponse::default() })
         };
         let restored = task::spawn_blocking(restore).await;
         restored.map_err(|panic| ArchiveError::Read(io::Error::other(panic)))?
@@ -289,6 +297,7 @@ impl Server {
                     archive::copy_state(archive.open()?, to).map_err(io::Error::other)
                 }
                 RestoreSource::Converted(encoded) => to.write_all(&encoded),
+                RestoreSource::Unsealed(state) => state.encoder()?.write(to),
             });
         let (mut number, mut length, mut checksum) = (0, 0, crc32fast::Hasher::new());
         while let Some(data) = parts.next().await.map_err(ArchiveError::Read)? {

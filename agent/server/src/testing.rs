@@ -19,6 +19,7 @@ pub async fn start_single_server() -> Arc<Server> {
         multiplier: 1,
         compaction: lictor_consensus::Compaction::default(),
         log_writes: LogWrites::Thread,
+        keyring: lictor_consensus::Keyring::default(),
         boot_clock: BootClock::Machine,
         peers: PeerDirectory::none("dc1"),
     };

@@ -60,6 +60,7 @@ impl TestServer {
             multiplier: 1,
             compaction: lictor_consensus::Compaction::default(),
             log_writes: LogWrites::Thread,
+            keyring: lictor_consensus::Keyring::default(),
             boot_clock: BootClock::Machine,
             peers: peers.clone(),
         };

@@ -16,6 +16,7 @@ mod stats_tags;
 
 use std::{
     fs,
+    hash::{BuildHasher as _, RandomState},
     net::SocketAddr,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -67,9 +68,10 @@ pub struct EnvoyCommand {
     /// Directory of PEM files with CAs for the agent's gRPC certificate
     #[arg(long, env = "CONSUL_GRPC_CAPATH")]
     grpc_ca_path: Option<String>,
-    /// Address of the proxy's admin listener
-    #[arg(long, default_value = "127.0.0.1:19000", value_parser = listen_address)]
-    admin_bind: SocketAddr,
+    /// Address of the proxy's admin listener; by default 127.0.0.1:19000, or a private Unix socket
+    /// for Envoy under the strict profile
+    #[arg(long, value_parser = listen_address)]
+    admin_bind: Option<SocketAddr>,
     #[command(flatten)]
     gateway_flags: GatewayFlags,
     /// With -gateway: register the gateway with the agent
@@ -119,7 +121,8 @@ the metrics and tracing keys of the proxy's Config and of proxy-defaults. Envoy 
 configuration from the agent's gRPC port. Hot restart is off unless Envoy's arguments enable it.
 
 -bootstrap prints the file for Envoy or lictor-sidecar. Nomad uses this before it starts a sidecar.
-The file contains the ACL token, and so does Envoy's admin API. Keep both private.
+The file contains the ACL token, and so does Envoy's admin API. Keep both private. Under the
+strict profile, a ticket for this sidecar replaces the token, except with -no-central-config.
 
 Gateways do not run on Envoy. Without -bootstrap, -gateway runs lictor's proxy, like
 'lictor connect proxy'.
@@ -149,6 +152,18 @@ Examples:
 }
 
 impl EnvoyCommand {
+    fn admin_address(&self) -> SocketAddr {
+        self.admin_bind.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 19000)))
+    }
+
+    /// The name is random, so that another user cannot take it first.
+    fn admin_socket(&self, sidecar: &Sidecar) -> Option<String> {
+        (sidecar.needs_ticket && self.admin_bind.is_none()).then(|| {
+            let name = format!("lictor-envoy-{:016x}.sock", RandomState::new().hash_one(0_u8));
+            std::env::temp_dir().join(name).display().to_string()
+        })
+    }
+
     fn check_flags(&self) -> anyhow::Result<()> {
         self.gateway_flags.check()?;
         ensure!(
@@ -237,8 +252,13 @@ impl EnvoyCommand {
                 output::print_error_line(format!("Warning: {warning}"));
             }
         }
-        envoy.check_admin_address(self.admin_bind)?;
+        if let Some(address) = self.admin_bind {
+            envoy.check_admin_address(address)?;
+        }
         let document = Box::pin(self.build()).await?;
+        if self.admin_bind.is_none() && document["admin"]["address"]["pipe"].is_null() {
+            envoy.check_admin_address(self.admin_address())?;
+        }
         self.log_step(&format!("starting {:?}", envoy.program));
         Err(envoy.exec(&document.to_string()))
     }
@@ -277,19 +297,19 @@ impl EnvoyCommand {
             warn("-grpc-ca-path has no effect on a running gateway; use -grpc-ca-file");
         }
         ProxyCommand::for_gateway(GatewayArguments {
+            admin_bind: self.admin_address(),
             gateway_flags: self.gateway_flags,
             limits: self.limits,
             service: self.service,
             proxy_id: self.proxy_id,
             register: self.register,
-            admin_bind: self.admin_bind,
             grpc_addr: self.grpc_addr,
             grpc_ca_file: self.grpc_ca_file,
             api: self.agent.into(),
         })
     }
 
-    /// Returns the bootstrap document, which includes the token.
+    /// Returns the bootstrap document, which includes the token or a ticket.
     async fn build(&self) -> anyhow::Result<Value> {
         let (api, client) = (self.agent.config()?, self.agent.client()?);
         let target = match self.gateway_flags.kind() {
@@ -302,7 +322,10 @@ impl EnvoyCommand {
             None => lookup::grpc_address(&client, &api).await?,
         };
         let (agent, tls) = self.agent(&address, &api)?;
-        let token = api.token.read()?.filter(|token| !token.is_empty()).map(Secret::new);
+        let mut token = api.token.read()?.filter(|token| !token.is_empty()).map(Secret::new);
+        if token.is_some() && target.sidecar.as_ref().is_some_and(|it| it.needs_ticket) {
+            token = Some(Box::pin(lookup::ticket(&client, &target.id, self.bootstrap)).await?);
+        }
         self.log_step(&format!(
             "the agent's gRPC address is {address} (TLS: {}, ACL token: {})",
             tls.is_some(),
@@ -314,7 +337,7 @@ impl EnvoyCommand {
             agent,
             tls,
             token,
-            admin: Some(self.admin_bind),
+            admin: Some(self.admin_address()),
             gateway_health_listener: target.health_listener,
         };
         let Some(sidecar) = target.sidecar else { return Ok(bootstrap.to_value()) };
@@ -323,6 +346,9 @@ impl EnvoyCommand {
         let Rendered { document, errors, warnings } = sidecar.render(&bootstrap, &self.envoy)?;
         warnings.iter().for_each(warn);
         self.report_missing_settings(&errors)?;
+        if let Some(path) = &sidecar.admin_socket {
+            output::print_error_line(format!("Note: Envoy's admin API is at unix://{path}"));
+        }
         Ok(document)
     }
 
@@ -347,14 +373,18 @@ impl EnvoyCommand {
         };
         let defaults = Box::pin(lookup::defaults(client)).await;
         let has_servers = !defaults.as_ref().is_ok_and(|it| it.is_saved);
+        if !has_servers || defaults.is_err() {
+            sidecar.add_rules(&Box::pin(lookup::known_rules(client, &id)).await?);
+        }
         match defaults {
             Ok(defaults) => {
-                sidecar.is_restricted = defaults.is_restricted;
+                sidecar.add_rules(&defaults);
                 sidecar.merge_defaults(defaults.config);
             }
             Err(error) => self
                 .report_missing_settings(&[format!("proxy-defaults cannot be read: {error:#}")])?,
         }
+        sidecar.admin_socket = self.admin_socket(&sidecar);
         let service = sidecar.proxy.destination_service_name.clone();
         if !self.bootstrap && has_servers {
             lookup::check_token(client, &service).await?;

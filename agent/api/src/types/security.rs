@@ -1,6 +1,9 @@
 //! The security profile, its rules, and the report of `lictor doctor -security`.
 
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub const SECURITY_PATH: &str = "/v1/internal/security";
 /// Query parameter that adds the violations without an effect on traffic, and the recent requests.
 pub const ALL_PARAMETER: &str = "all";
+/// The query for callers that need only the settings. It skips the search and the other servers.
+pub const SETTINGS_QUERY: &[(&str, &str)] = &[("own", ""), ("stale", "")];
 pub const DEFAULT_MESH_GATEWAY: &str = "mesh-gateway";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,8 +68,14 @@ rules! {
         "use another name, or a token that may write both spellings";
     SubsetShare = "subset-share", Consul,
         "use fewer subsets, or narrower filters";
+    AliasChecks = "alias-checks", Strict,
+        "register the aliased service first, and use a token with 'service:read' on it";
+    AnonymousCatalog = "anonymous-catalog", Strict,
+        "give the caller a token with 'node:read' and 'service:read'";
     AutoEncryptNames = "auto-encrypt-names", Strict,
         "remove the name from auto_encrypt.dns_san, or list its suffix in auto_encrypt.dns_suffixes on the servers";
+    DeclaredPorts = "declared-ports", Strict,
+        "declare the port as a containerPort, or in a Service that selects the pod";
     DirectAddress = "direct-address", Strict,
         "use another address, or turn off DialedDirectly";
     EntryShare = "entry-share", Strict,
@@ -73,6 +84,8 @@ rules! {
         "use one spelling everywhere, or a token that may write both";
     EnvoyBootstrap = "envoy-bootstrap", Strict,
         "remove the key, or start lictor connect envoy with -allow-bootstrap-overrides";
+    EnvoyToken = "envoy-token", Strict,
+        "restart Envoy once the rule applies, with -admin-bind if a tool needs its admin port";
     GatewayConditions = "gateway-conditions", Strict,
         "remove that target, or let its owner create an allow intention from the forwarding service";
     GlobalSecrets = "global-secrets", Strict,
@@ -83,6 +96,8 @@ rules! {
         "use a token with 'mesh:write'";
     KeyFiles = "key-files", Strict,
         "start the gateway with -key-directory for that file's directory";
+    LoopbackPorts = "loopback-ports", Strict,
+        "declare the port as a containerPort, or in the annotation connect-service-port";
     MeshGateways = "mesh-gateways", Strict,
         "add the name to security.mesh_gateways on the servers, or give its token 'mesh:write'";
     OptionalAuthorization = "optional-authorization", Strict,
@@ -97,6 +112,8 @@ rules! {
         "keep the stored extension in the entry, or use a token that may write the service's intentions";
     ReservedSuffix = "reserved-suffix", Strict,
         "give the token a service rule with this exact name, or use another name";
+    ServerNames = "server-names", Strict,
+        "remove the server's name from the Hosts of the ingress gateway";
     TokenRevocation = "token-revocation", Strict,
         "give the proxy a valid token";
     TrustedProxies = "trusted-proxies", Strict,
@@ -135,6 +152,8 @@ pub struct SecurityReport {
     /// The servers whose settings and recent requests are missing.
     pub unanswered_servers: Vec<String>,
     pub servers_without_audit_log: Vec<String>,
+    /// The IDs of each server's encryption keys. The first one seals.
+    pub encryption_keys: BTreeMap<String, Vec<String>>,
     /// Whether the report ended at a size limit or the time limit.
     pub is_truncated: bool,
 }

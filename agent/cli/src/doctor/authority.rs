@@ -128,10 +128,10 @@ fn signing_finding(diagnosis: &Diagnosis, follows_primary: bool) -> Option<Findi
     let mend = if diagnosis.vault.is_some() {
         FIX_VAULT_ADVICE
     } else if follows_primary {
-        "copy this datacenter's CA encryption key file to all of its servers"
+        "add this datacenter's key to each server's CA encryption key file, and keep the other keys"
     } else {
-        "copy the original cluster's CA encryption key file to all servers, or create a new root \
-         (see docs/operations/recovery.md)"
+        "add the original key to each server's CA encryption key file and keep the other keys, or \
+         create a new root (see docs/operations/recovery.md)"
     };
     Some(Finding::new(Verdict::Broken, AUTHORITY, text, mend))
 }

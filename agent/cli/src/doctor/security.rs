@@ -20,7 +20,16 @@ const MAX_LISTED: usize = 10;
 /// Reports refused calls, and servers whose settings are not in effect.
 pub(super) fn findings(report: &Evidence<SecurityReport>) -> Vec<Finding> {
     match report {
-        Ok(Some(Visible { value, .. })) => list(value, MAX_LISTED),
+        Ok(Some(Visible { value, .. })) => {
+            // Only the removal of a key depends on the state of every server.
+            let is_rotating = value.encryption_keys.values().any(|it| it.len() > 1);
+            let unanswered = value.unanswered_servers.iter().filter(|_| is_rotating).map(|name| {
+                let text =
+                    format!("the server {name} has not reported whether it finished sealing");
+                Finding::new(Verdict::Warning, SUBJECT, text, "keep the older encryption keys")
+            });
+            list(value, MAX_LISTED).into_iter().chain(unanswered).collect()
+        }
         // The checks of the servers and the traffic name the missing permissions.
         Ok(None) | Err(FetchError::Permission(_)) => Vec::new(),
         Err(error) => vec![Finding::unknown(SUBJECT, error)],

@@ -24,6 +24,7 @@ use crate::{
     error::StartError,
     failure::{FailureRecorder, display_location},
     log_writes::LogWrites,
+    sealing::Sealing,
     space::DiskSpace,
     types::{LogId, Membership, Vote},
 };
@@ -83,6 +84,7 @@ impl LogStore {
         medium: &LogBackend,
         writes: LogWrites,
         space: Arc<DiskSpace>,
+        sealing: Arc<Sealing>,
         fault: FailureRecorder,
     ) -> Result<OpenedLog, StartError> {
         let (storage, contents, path) = match medium {
@@ -100,7 +102,7 @@ impl LogStore {
                 (LogWriteBackend::Redb(log), contents, Some(path))
             }
         };
-        Self::from_backend(storage, contents, display_location(path), writes, space, fault)
+        Self::from_backend(storage, contents, display_location(path), writes, space, sealing, fault)
     }
 
     /// Starts the writer thread for opened storage.
@@ -110,6 +112,7 @@ impl LogStore {
         location: String,
         writes: LogWrites,
         space: Arc<DiskSpace>,
+        sealing: Arc<Sealing>,
         fault: FailureRecorder,
     ) -> Result<OpenedLog, StartError> {
         if is_planted(Bug::TailCut) {
@@ -118,7 +121,8 @@ impl LogStore {
         let window = InMemoryLog::new(&contents, storage.read_backend());
         let purged = contents.purged;
         let membership = contents.memberships.pop_last().map(|(_, newest)| newest);
-        let shared = Arc::new(SharedLogState::new(window, storage, location, space, fault));
+        let shared =
+            Arc::new(SharedLogState::new(window, storage, location, space, sealing, fault));
         let (jobs, queue) = mpsc::channel(writer::MAX_QUEUED_JOBS);
         let writer = {
             let shared = shared.clone();

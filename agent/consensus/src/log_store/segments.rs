@@ -198,16 +198,22 @@ impl SegmentedLog {
 
     /// Makes `changes` durable by appending one frame to the newest segment. Blocks.
     pub(super) fn commit(&mut self, changes: &[LogChange<'_>]) -> Result<(), StorageError> {
-        if self.has_failed {
-            return Err("an earlier write has failed".into());
-        }
         let before = (self.newest.number, self.newest.length);
-        let written = self.write(changes);
+        let written = self.unless_failed(|it| it.write(changes));
         if before != (self.newest.number, self.newest.length) || has_purge(changes) {
             self.report_size();
         }
-        self.has_failed = written.is_err();
         written
+    }
+
+    fn unless_failed(
+        &mut self,
+        write: impl FnOnce(&mut Self) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        if self.has_failed {
+            return Err("an earlier write has failed".into());
+        }
+        write(self).inspect_err(|_| self.has_failed = true)
     }
 
     fn write(&mut self, changes: &[LogChange<'_>]) -> Result<(), StorageError> {
@@ -278,13 +284,29 @@ impl SegmentedLog {
                 }
             }
         }
+        drop(map);
         if is_purged {
-            let needed = map.oldest_segment(self.newest.number);
-            let unused: Vec<u32> = map.files.range(..needed).map(|(number, _)| *number).collect();
-            for number in remove_segments(&self.directory, &unused) {
-                map.files.remove(number);
-            }
+            self.remove_purged_segments();
         }
+    }
+
+    /// Returns the number of the oldest remaining segment.
+    pub(super) fn remove_purged_segments(&mut self) -> u32 {
+        let mut map = self.locations.lock();
+        // A log that was never purged must keep its first segment.
+        let needed = self.head.purged.map_or(0, |_| map.oldest_segment(self.newest.number));
+        let unused: Vec<u32> = map.files.range(..needed).map(|(number, _)| *number).collect();
+        for number in remove_segments(&self.directory, &unused) {
+            map.files.remove(number);
+        }
+        map.files.keys().next().copied().unwrap_or(self.newest.number)
+    }
+
+    /// Returns the number of the new segment, or `None` if the disk is full.
+    pub(super) fn begin_segment_early(&mut self) -> Result<Option<u32>, StorageError> {
+        let before = self.newest.number;
+        self.unless_failed(Self::begin_segment)?;
+        Ok((self.newest.number > before).then_some(self.newest.number))
     }
 
     /// Starts the next segment. Keeps using the current segment if the disk is full.

@@ -42,9 +42,14 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for Bac
     ) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let directory = tempfile::tempdir().unwrap();
         let medium = self.log_backend(directory.path());
-        let opened =
-            LogStore::open(&medium, LogWrites::Thread, Arc::default(), FailureRecorder::default())
-                .unwrap();
+        let opened = LogStore::open(
+            &medium,
+            LogWrites::Thread,
+            Arc::default(),
+            Arc::default(),
+            FailureRecorder::default(),
+        )
+        .unwrap();
         let snapshots = (*self != Self::Memory).then(|| directory.path().join("snapshots"));
         if let Some(path) = &snapshots {
             fs::create_dir(path).unwrap();
@@ -52,6 +57,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for Bac
         let (snapshots, loaded) = SnapshotStore::open(
             snapshots,
             None,
+            Arc::default(),
             Arc::default(),
             Arc::default(),
             FailureRecorder::default(),
@@ -95,9 +101,14 @@ pub(super) struct LogFixture {
 
 impl LogFixture {
     pub(super) fn open(medium: LogBackend) -> Self {
-        let opened =
-            LogStore::open(&medium, LogWrites::Thread, Arc::default(), FailureRecorder::default())
-                .unwrap();
+        let opened = LogStore::open(
+            &medium,
+            LogWrites::Thread,
+            Arc::default(),
+            Arc::default(),
+            FailureRecorder::default(),
+        )
+        .unwrap();
         Self { medium, opened: Some(opened) }
     }
 
@@ -278,9 +289,13 @@ async fn rejects_log_in_use() {
     for backend in [BackendKind::Segments, BackendKind::Redb] {
         let medium = backend.log_backend(directory.path());
         let mut fixture = LogFixture::open(medium.clone());
-        let Err(error) =
-            LogStore::open(&medium, LogWrites::Thread, Arc::default(), FailureRecorder::default())
-        else {
+        let Err(error) = LogStore::open(
+            &medium,
+            LogWrites::Thread,
+            Arc::default(),
+            Arc::default(),
+            FailureRecorder::default(),
+        ) else {
             panic!("a log that is in use was opened");
         };
         assert!(matches!(error, StartError::InUse { .. }), "{error}");

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     failure::{Failure, FailureRecorder},
+    sealing::Sealing,
     space::DiskSpace,
     types::{Entry, LogId, Proposal, Vote},
 };
@@ -37,6 +38,7 @@ pub(super) struct SharedLogState {
     storage: Mutex<Option<LogWriteBackend>>,
     pub(super) growth: Arc<LogGrowthTracker>,
     pub(super) space: Arc<DiskSpace>,
+    pub(super) sealing: Arc<Sealing>,
     location: String,
     fault: FailureRecorder,
 }
@@ -168,6 +170,7 @@ impl SharedLogState {
         storage: LogWriteBackend,
         location: String,
         space: Arc<DiskSpace>,
+        sealing: Arc<Sealing>,
         fault: FailureRecorder,
     ) -> Self {
         let growth = Arc::new(LogGrowthTracker::default());
@@ -177,7 +180,7 @@ impl SharedLogState {
             });
         }
         let (window, storage) = (Mutex::new(window), Mutex::new(Some(storage)));
-        Self { window, storage, growth, space, location, fault }
+        Self { window, storage, growth, space, sealing, location, fault }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, InMemoryLog> {

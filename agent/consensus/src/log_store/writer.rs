@@ -74,7 +74,16 @@ fn commit(shared: &SharedLogState, batch: &[LogWriteJob]) -> Result<(), StorageE
     let is_flush = batch.iter().any(|job| matches!(job, LogWriteJob::Flush { .. }));
     let committed = shared.lock().take_commit_index_if_due(is_flush).map(LogChange::Committed);
     let changes: Vec<_> = batch.iter().filter_map(LogWriteJob::change).chain(committed).collect();
+    // With the lock held, no segment begins between the choice of the key and the write.
     let mut storage = shared.storage();
+    let sealed = changes.iter().map(|change| match *change {
+        LogChange::Append(entries) => shared.sealing.seal_entries(entries).map(Some),
+        _ => Ok(None),
+    });
+    let sealed = sealed.collect::<io::Result<Vec<_>>>()?;
+    let changes = changes.into_iter().zip(&sealed);
+    let changes =
+        Vec::from_iter(changes.map(|(it, sealed)| sealed.as_deref().map_or(it, LogChange::Append)));
     storage.as_mut().ok_or("the log is closed")?.commit(&changes)
 }
 

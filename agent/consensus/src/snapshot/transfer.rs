@@ -4,7 +4,7 @@
 use std::{
     fs::{self, File},
     io::{self, Read, Write},
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering},
 };
 
@@ -13,29 +13,35 @@ use futures_util::{Stream, stream};
 use lictor_runtime::files::create_private_file;
 use tokio::{sync::Notify, task};
 
-use super::{SnapshotSource, SnapshotStore};
-use crate::space::DiskSpaceClaim;
+use super::{
+    SnapshotSource, SnapshotStore,
+    file::{SnapshotFile, stored_length},
+};
+use crate::{
+    keyring::{Key, stream::Sealer},
+    space::DiskSpaceClaim,
+};
 
 /// Snapshot bytes per message.
 const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 
 /// A temporary file that holds a received snapshot. Deleted on drop.
 #[derive(Debug)]
-pub(crate) struct ReceivedSnapshotFile(PathBuf);
+pub(crate) struct ReceivedSnapshotFile(pub(super) SnapshotFile);
 
 impl ReceivedSnapshotFile {
     pub(super) fn path(&self) -> &Path {
-        &self.0
+        &self.0.path
     }
 }
 
 impl Drop for ReceivedSnapshotFile {
     fn drop(&mut self) {
-        match fs::remove_file(&self.0) {
+        match fs::remove_file(self.path()) {
             // The file was renamed when the snapshot was installed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                tracing::warn!(path = %self.0.display(), %error, "failed to delete received snapshot")
+                tracing::warn!(path = %self.path().display(), %error, "failed to delete received snapshot")
             }
             Ok(()) => {}
         }
@@ -44,7 +50,7 @@ impl Drop for ReceivedSnapshotFile {
 
 /// A snapshot that is being received.
 pub(crate) enum IncomingSnapshot {
-    File { file: File, received: ReceivedSnapshotFile, _claim: DiskSpaceClaim },
+    File { file: Sealer<File>, received: ReceivedSnapshotFile, _claim: DiskSpaceClaim },
     Memory(Vec<u8>),
 }
 
@@ -56,10 +62,12 @@ impl SnapshotStore {
         };
         let number = self.received.fetch_add(1, Ordering::Relaxed);
         let path = directory.join(format!("received-{number}.tmp"));
-        let claim = self.claim_disk_space(length)?;
-        let (file, received) = (create_private_file(&path)?, ReceivedSnapshotFile(path));
+        let key = self.sealing.key();
+        let claim = self.claim_disk_space(stored_length(key, length))?;
+        let file = create_private_file(&path)?;
+        let received = ReceivedSnapshotFile(SnapshotFile::new(path, &self.sealing.keyring));
         claim.allocate(&file)?;
-        Ok(IncomingSnapshot::File { file, received, _claim: claim })
+        Ok(IncomingSnapshot::File { file: Key::writer(key, file)?, received, _claim: claim })
     }
 }
 
@@ -76,10 +84,12 @@ impl IncomingSnapshot {
     }
 
     /// Returns the received snapshot. Call this after its last chunk has been appended.
-    pub(crate) fn into_source(self) -> SnapshotSource {
+    pub(crate) fn into_source(self) -> io::Result<SnapshotSource> {
         match self {
-            Self::File { received, .. } => SnapshotSource::Received(received.into()),
-            Self::Memory(bytes) => SnapshotSource::Memory(bytes.into()),
+            Self::File { file, received, .. } => {
+                file.finish().map(|()| SnapshotSource::Received(received.into()))
+            }
+            Self::Memory(bytes) => Ok(SnapshotSource::Memory(bytes.into())),
         }
     }
 }

@@ -22,6 +22,11 @@ const CRASH_ROUND_ENV: &str = "LICTOR_TEST_CRASH_ROUND";
 /// output line counts. The counts are random if it is unset.
 const KILL_AFTER_LINES_ENV: &str = "LICTOR_TEST_CRASH_LINES";
 
+/// Each later round has a new first key, so that the kills also interrupt sealing and rotation.
+fn keys_of_round(round: usize) -> Vec<u8> {
+    (CRASH_COUNT as u8 / 3..=round as u8).rev().collect()
+}
+
 #[tokio::test]
 #[ignore = "child process of acknowledged_writes_survive_sigkill"]
 async fn on_demand_crash_victim() {
@@ -30,7 +35,8 @@ async fn on_demand_crash_victim() {
     else {
         panic!("{DATA_DIRECTORY_ENV} and {CRASH_ROUND_ENV} must be set by the parent test");
     };
-    let (consensus, store) = start(Some(Path::new(&directory))).await;
+    let keys = keys_of_round(round.parse().unwrap());
+    let (consensus, store) = start_with_keys(Some(Path::new(&directory)), &keys).await;
     println!("\nstart {}", store.snapshot().index);
     let mut tasks = tokio::task::JoinSet::new();
     for writer in 0..WRITER_COUNT {
@@ -117,7 +123,8 @@ async fn acknowledged_writes_survive_sigkill() {
         }
     }
     assert!(acknowledged.len() > rounds.len(), "the victims wrote {} keys", acknowledged.len());
-    let (consensus, store) = start(Some(directory.path())).await;
+    let (consensus, store) =
+        start_with_keys(Some(directory.path()), &keys_of_round(rounds.len())).await;
     let state = store.snapshot();
     for (key, index) in &acknowledged {
         let pair = state.kv.get(key).unwrap_or_else(|| panic!("{key} is lost"));

@@ -104,3 +104,10 @@ fn reads_golden_snapshot() {
     assert_eq!(loaded.meta, sample_snapshot_meta());
     assert_eq!(loaded.state.index, 0);
 }
+
+#[test]
+fn sealed_data_stays_readable() {
+    let keys = keyring(&[1]);
+    let sealed = golden_sample("sealed", || keys.first().unwrap().seal(b"secret").unwrap());
+    assert_eq!(keys.open(&sealed).unwrap(), b"secret");
+}

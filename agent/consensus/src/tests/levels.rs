@@ -41,9 +41,15 @@ fn assert_mentions_required_level(text: &str) {
 /// levels up to `supported`.
 async fn install_newer_snapshot(data_dir: &Path, supported: u32) -> std::io::Result<()> {
     let directory = RaftDirectory::open(data_dir).unwrap();
-    let (snapshots, loaded) =
-        SnapshotStore::open(None, None, Arc::default(), Arc::default(), FailureRecorder::default())
-            .unwrap();
+    let (snapshots, loaded) = SnapshotStore::open(
+        None,
+        None,
+        Arc::default(),
+        Arc::default(),
+        Arc::default(),
+        FailureRecorder::default(),
+    )
+    .unwrap();
     let levels =
         FeatureLevelGuard::new(Some(directory), Arc::default(), FailureRecorder::default());
     let mut machine =

@@ -10,8 +10,17 @@ use super::*;
 /// follower would receive the same damaged snapshot after every restart.
 #[tokio::test]
 async fn leader_replaces_snapshot_reported_as_damaged() {
+    transfer_after_damage(&[], &[]).await;
+}
+
+#[tokio::test]
+async fn receiver_seals_a_snapshot_with_its_own_key() {
+    transfer_after_damage(&[1], &[2]).await;
+}
+
+async fn transfer_after_damage(leader_keys: &[u8], learner_keys: &[u8]) {
     let [directory, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let (leader, _) = start(Some(directory.path())).await;
+    let (leader, _) = start_with_keys(Some(directory.path()), leader_keys).await;
     for round in 0..3 {
         write_keys(&leader, round * 10..(round + 1) * 10).await;
         take_snapshot(&leader).await;
@@ -30,6 +39,7 @@ async fn leader_replaces_snapshot_reported_as_damaged() {
         node_id: peer.node_id.clone(),
         address: peer.address,
         bootstrap_expect: 0,
+        keyring: keyring(learner_keys),
         ..test_settings(Some(other.path()))
     };
     let store = Arc::new(Store::default());
@@ -47,4 +57,5 @@ async fn leader_replaces_snapshot_reported_as_damaged() {
     leader.shutdown().await;
     learner.shutdown().await;
     serving.await.unwrap();
+    assert_eq!(sealing::has_plaintext(other.path()), learner_keys.is_empty());
 }

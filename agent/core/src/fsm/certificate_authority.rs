@@ -55,6 +55,10 @@ pub enum CaCommand {
         /// root is active.
         root: String,
         signing_key: PrivateKeyPem,
+        /// Prevents the change after a renewal of the intermediate, which has another key. Only set
+        /// from [`SEALING_LEVEL`](crate::feature_level::SEALING_LEVEL).
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        roots_index: Option<u64>,
     },
     /// Remove an inactive root certificate, even if it has not expired yet.
     RemoveRoot { id: String },
@@ -188,8 +192,9 @@ pub(super) fn apply(
             let holders = super::holder::prune(state, change, now, ca.latest_leaf_expiry(now));
             Response::Applied(prune_roots(&mut ca, now) || pods || holders)
         }
-        CaCommand::ReplaceKey { root, signing_key } => {
-            let is_active = ca.active_root().is_some_and(|active| active.id == root);
+        CaCommand::ReplaceKey { root, signing_key, roots_index } => {
+            let is_active = ca.active_root().is_some_and(|active| active.id == root)
+                && roots_index.is_none_or(|it| it == ca.roots_index);
             if is_active {
                 ca.signing_key = signing_key;
                 change.touch(Topic::Roots);

@@ -12,12 +12,14 @@
 
 mod import;
 mod records;
+mod secrets;
 
 use std::{
     io::{self, BufWriter, Read, Write},
     sync::Arc,
 };
 
+use bytes::Bytes;
 use crc32fast::Hasher;
 use imbl::OrdMap;
 use lictor_api::{
@@ -40,6 +42,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     import::{ImportedTables, ImportedVirtualAddress},
     records::NamedRecord,
+    secrets::{Cipher, SealedSecrets},
 };
 use crate::feature_level::LINKED_SERVICES_LEVEL;
 
@@ -82,6 +85,8 @@ pub enum SnapshotError {
     Checksum,
     #[error("failed to decode snapshot")]
     Decode(#[from] DecodeError),
+    #[error("its secrets are sealed, and {0}")]
+    Sealed(io::Error),
     /// Reading failed, or the state could not be encoded.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -163,6 +168,9 @@ struct SnapshotBody {
     /// Omitted if empty, like `service_routes`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     holders: Vec<Arc<HolderRow>>,
+    /// Only archives have this field. See [`secrets`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sealed: Option<Bytes>,
 }
 
 impl State {
@@ -223,6 +231,7 @@ impl State {
             replication: Some(self.replication.clone()).filter(|it| **it != Replication::default()),
             gateway_records: self.gateway_records.to_rows(),
             holders: self.holders.rows().values().cloned().collect(),
+            sealed: None,
         }
     }
 
@@ -234,10 +243,14 @@ impl State {
     /// Returns a streaming snapshot encoder. The snapshot header needs the length and checksum of
     /// the body, so this function first encodes the state once and discards the output.
     pub fn encoder(&self) -> io::Result<Encoder> {
-        let (body, mut summed) =
-            (self.to_snapshot_body(), Checksummed::new(io::sink(), Hasher::new()));
-        body.write(&mut summed)?;
-        Ok(Encoder { body, header: SnapshotHeader::from_checksummed_body(summed) })
+        self.to_snapshot_body().into_encoder()
+    }
+
+    /// Like [`Self::encoder`], but the secrets appear only in the output of `seal`.
+    pub fn sealed_encoder(&self, seal: Cipher<'_>) -> io::Result<Encoder> {
+        let mut body = self.to_snapshot_body();
+        body.seal_secrets(seal)?;
+        body.into_encoder()
     }
 
     /// Returns the CRC-32 of the encoded state. It is equal on servers of the same version that
@@ -254,11 +267,24 @@ impl State {
     /// Verifies and decodes a snapshot, reading `reader` to its end. Corruption is reported as
     /// [`SnapshotError::Checksum`], even if it also makes decoding fail.
     pub fn read_snapshot(reader: &mut dyn Read) -> Result<Self, SnapshotError> {
+        let refuse = |_: &[u8]| Err(io::Error::other("only an archive may have sealed secrets"));
+        Self::read_sealed_snapshot(reader, SealedSecrets::Open(&refuse))
+    }
+
+    /// Like [`Self::read_snapshot`], but also reads the output of [`Self::sealed_encoder`].
+    pub fn read_sealed_snapshot(
+        reader: &mut dyn Read,
+        secrets: SealedSecrets<'_>,
+    ) -> Result<Self, SnapshotError> {
         let header = SnapshotHeader::read(reader)?;
         let mut body = Checksummed::new(reader, Hasher::new());
         let decoded = msgpack::from_reader::<SnapshotBody>(&mut body);
         header.verify(body)?;
-        let mut state = decoded?.into_state();
+        let mut body = decoded?;
+        if let SealedSecrets::Open(open) = secrets {
+            body.open_secrets(open).map_err(SnapshotError::Sealed)?;
+        }
+        let mut state = body.into_state();
         if state.cluster.feature_level >= LINKED_SERVICES_LEVEL {
             state.load_links();
         }
@@ -342,6 +368,12 @@ impl SnapshotHeader {
 }
 
 impl SnapshotBody {
+    fn into_encoder(self) -> io::Result<Encoder> {
+        let mut summed = Checksummed::new(io::sink(), Hasher::new());
+        self.write(&mut summed)?;
+        Ok(Encoder { body: self, header: SnapshotHeader::from_checksummed_body(summed) })
+    }
+
     fn to_bytes(&self) -> io::Result<Vec<u8>> {
         // Reserve space for the header and fill it in afterwards, to avoid copying the body.
         let mut bytes = vec![0; HEADER_BYTES];

@@ -233,3 +233,14 @@ async fn silent_stream_delays_no_other_and_unaffected_stream_gets_nothing() {
     drop((silent, affected, unaffected));
     agent.stop().await;
 }
+
+#[tokio::test]
+async fn audit_record_of_a_certificate_has_the_address_of_its_stream() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let agent = super::audit::start_agent(file.path()).await;
+    agent.register_web();
+    let secrets = Subscription::new("web-sidecar-proxy", Kind::Secret, &["certificate"]);
+    XdsStream::open(&agent, "", secrets).await.unwrap().next().await.unwrap();
+    agent.stop().await;
+    super::audit::assert_record(file.path(), &["serial", r#""address":"127.0.0.1""#]);
+}

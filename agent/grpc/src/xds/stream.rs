@@ -59,7 +59,13 @@ impl EnvoyStream {
     ) -> Result<Box<Self>, Status> {
         let service = watch.target().subject().service().to_owned();
         let mut stream = Box::new(Self {
-            next_leaf: Box::pin(leaf_after(agent.clone(), service.clone(), watch.token()?, 0)),
+            next_leaf: Box::pin(leaf_after(
+                agent.clone(),
+                service.clone(),
+                proxy_name(&watch),
+                watch.token()?,
+                0,
+            )),
             agent,
             watch,
             service,
@@ -158,13 +164,18 @@ impl EnvoyStream {
         let (agent, service) = (self.agent.clone(), self.service.clone());
         if let Err(reason) = self.watch.check_connection() {
             // The profile may change.
-            let retry = leaf_after(agent, service, self.watch.token()?, 0);
+            let retry = leaf_after(agent, service, proxy_name(&self.watch), self.watch.token()?, 0);
             self.next_leaf = Box::pin(tokio::time::sleep(WITHHELD_KEY_INTERVAL).then(|()| retry));
             self.translator.withhold_certificate(reason);
             return self.publish();
         }
-        self.next_leaf =
-            Box::pin(leaf_after(agent, service, self.watch.token()?, leaf.modify_index));
+        self.next_leaf = Box::pin(leaf_after(
+            agent,
+            service,
+            proxy_name(&self.watch),
+            self.watch.token()?,
+            leaf.modify_index,
+        ));
         self.reporter.set_certificate(leaf);
         self.translator.set_certificate(leaf);
         self.publish()
@@ -174,11 +185,6 @@ impl EnvoyStream {
         if self.watch.target().subject().service() != self.service {
             return Err(Status::unavailable("the sidecar was registered for another service"));
         }
-        if let Some(caller) = self.translator.take_unreported_caller()
-            && self.session.prepare_drain()
-        {
-            self.reporter.log_drain(&caller);
-        }
         if let Some(resources) = self.translator.resources() {
             self.session.set_resources(resources);
         }
@@ -186,17 +192,24 @@ impl EnvoyStream {
     }
 }
 
+/// Returns a name that is unique in the datacenter.
+fn proxy_name(watch: &Watch) -> String {
+    let target = watch.target();
+    format!("{:?}", (target.node(), target.registration().map(|it| it.id.as_str())))
+}
+
 /// Returns the service's certificate and key as soon as their index differs from `index`.
 async fn leaf_after(
     agent: Arc<Agent>,
     service: String,
+    proxy: String,
     token: Option<Arc<StoredToken>>,
     index: u64,
 ) -> Result<LeafCert, Status> {
     let authority = agent.authority().ok_or_else(not_a_server)?;
     loop {
         match authority
-            .service_leaf_certificate(&service, token.as_deref(), index, RENEWAL_WAIT)
+            .proxy_leaf_certificate(&service, token.as_deref(), &proxy, index, RENEWAL_WAIT)
             .await
         {
             Ok(leaf) if leaf.modify_index == index => {}

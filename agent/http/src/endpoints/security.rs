@@ -1,5 +1,7 @@
 //! `/v1/internal/security`: the security profile and its violations, for `lictor doctor`.
 
+mod sealing;
+
 use std::time::{Duration, Instant};
 
 use lictor_api::{
@@ -33,6 +35,7 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
     if !cx.agent.audit.is_enabled() {
         report.servers_without_audit_log.push(cx.agent.config.load().node_name.clone());
     }
+    sealing::add_own(&cx.agent, &state, &mut report);
     if lists_all {
         report.observed_seconds = cx.agent.violations.observed_time().as_secs();
         report.violations =
@@ -42,6 +45,7 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
     report.violations.extend(unverified.filter(|it| lists_all || it.is_enforced));
     if !request.has(OWN_PARAMETER) {
         Box::pin(add_other_servers(&cx, request, &mut report)).await;
+        report.server_problems.extend(sealing::compare(&report.encryption_keys));
         pool::run(|| {
             let (started, datacenter) = (Instant::now(), cx.agent.forwarder.datacenter());
             let is_expired = &|| started.elapsed() >= MAX_SEARCH_TIME;
@@ -72,6 +76,7 @@ async fn add_other_servers(cx: &Context, request: Request, report: &mut Security
     let servers = others.len() + 1;
     for other in others {
         report.servers_without_audit_log.extend(other.servers_without_audit_log);
+        report.encryption_keys.extend(other.encryption_keys);
         report.violations.extend(other.violations);
         report.observed_seconds = report.observed_seconds.min(other.observed_seconds);
         report.server_problems.extend(other.server_problems);

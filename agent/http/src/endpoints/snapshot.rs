@@ -17,6 +17,7 @@ use lictor_core::{
 };
 use lictor_server::{
     archive::UploadedArchive,
+    ca::CaError,
     consul_import::{ACCEPT_WEAKER_SECURITY, RestoreResponse},
     snapshots::WeakerSecurity,
 };
@@ -65,7 +66,14 @@ pub(super) async fn restore(cx: Context, request: Request) -> Result<Response, H
         None => (Vec::new(), None),
     };
     let restored = cx.server()?.restore_snapshot(archive, weaker_security, kept).await?;
-    let response = RestoreResponse { replication_warning, ..restored };
+    // COMPAT: an archive without a seal needs no key, because a new root can replace its CA.
+    let ca_warning = cx
+        .agent
+        .authority()
+        .and_then(|it| it.signing_error())
+        .filter(|it| matches!(it, CaError::KeyEncrypted | CaError::OtherEncryptionKey))
+        .map(|it| format!("no certificate can be signed, because {it}"));
+    let response = RestoreResponse { replication_warning, ca_warning, ..restored };
     if response == RestoreResponse::default() {
         return Ok(Response::empty(StatusCode::OK));
     }

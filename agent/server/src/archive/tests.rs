@@ -25,7 +25,7 @@ fn sample_state() -> State {
 fn sample_archive() -> Vec<u8> {
     let member =
         ArchivedRaftServer { suffrage: 0, id: "id".into(), address: "127.0.0.1:8300".into() };
-    pack(&sample_state(), 3, vec![member], 1_700_000_000_123, Vec::new()).unwrap()
+    pack(&sample_state(), &<_>::default(), 3, vec![member], 1_700_000_000_123, Vec::new()).unwrap()
 }
 
 /// Builds a gzip-compressed tar from the given files.
@@ -66,7 +66,7 @@ fn rejects_archive_with_unsupported_feature_level() {
     let unpacked = |level| {
         let mut state = sample_state();
         state.cluster.feature_level = level;
-        unpack(&pack(&state, 3, Vec::new(), 1, Vec::new()).unwrap()[..])
+        unpack(&pack(&state, &<_>::default(), 3, Vec::new(), 1, Vec::new()).unwrap()[..])
     };
     unpacked(fsm::FEATURE_LEVEL).unwrap();
     let newer = fsm::FEATURE_LEVEL + 1;
@@ -108,7 +108,9 @@ fn archive_omits_unfinished_restore() {
     let begin = Command::Restore(RestoreCommand::Begin { id: "r".into() });
     let index = state.index + 1;
     fsm::apply(&mut state, index, begin, &mut ChangedTopics::default());
-    let packed = unpack(&pack(&state, 1, vec![], 0, Vec::new()).unwrap()[..]).unwrap().state;
+    let packed = unpack(&pack(&state, &<_>::default(), 1, vec![], 0, Vec::new()).unwrap()[..])
+        .unwrap()
+        .state;
     let without = state.without_pending_restore().to_snapshot().unwrap();
     assert_eq!(packed.to_snapshot().unwrap(), without);
     assert_ne!(state.to_snapshot().unwrap(), without);
@@ -429,4 +431,15 @@ fn reads_consul_tar_layout() {
     }
     let archive = tar.into_inner().unwrap().finish().unwrap();
     assert_eq!(unpack(&archive[..]).unwrap().meta.index, 56);
+}
+
+#[test]
+fn oversized_kv_entry_is_rejected() {
+    use lictor_core::fsm::{Command, KvCommand, apply};
+    let mut state = State::default();
+    let set = KvCommand::Set { key: "k".into(), flags: 0, value: "value".into() };
+    apply(&mut state, 1, Command::Kv(set), &mut <_>::default());
+    check_entry_sizes(&state, 6).unwrap();
+    let error = check_entry_sizes(&state, 5).unwrap_err().to_string();
+    assert_eq!(error, "a KV entry has 6 bytes; at most 5 are accepted");
 }

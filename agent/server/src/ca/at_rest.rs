@@ -1,16 +1,15 @@
-//! Encrypts the CA's signing key at rest, using a key from a separate file.
+//! Encrypts the CA's signing key inside the replicated state.
 //!
-//! The log, snapshots and archives then contain only the encrypted key, which is decrypted for each
-//! signature. All servers need the same file (`connect.ca_encryption_key_file`). If the file is
-//! lost, the operator must create a new root without cross-signing.
-//!
-//! The cipher is AES-256-GCM with random nonces (NIST SP 800-38D).
+//! Sealing protects only files. This layer also covers the CA backup, and a server without the
+//! encryption key. The cipher is AES-256-GCM with random nonces (NIST SP 800-38D).
 
-use std::{io, path::Path, sync::Arc};
+use std::sync::Arc;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use base64::{Engine, prelude::BASE64_STANDARD};
+use lictor_consensus::{Key, Keyring};
 use lictor_core::{
+    feature_level::SEALING_LEVEL,
     fsm::CaCommand,
     state::{CertificateAuthority, State, Topic, WatchSet, certificate_authority::PrivateKeyPem},
 };
@@ -21,43 +20,23 @@ use super::{CaError, MeshCa};
 /// tag. A new format must use a new version number.
 const ENCRYPTED_KEY_PREFIX: &str = "lictor-encrypted-key-v1:";
 
-/// The AES key that encrypts the CA's signing key for storage, and decrypts it for use.
-pub struct KeyEncryption(RandomizedNonceKey);
-
-/// A failure to load the encryption key file. Messages never include the file's contents.
-#[derive(Debug, thiserror::Error)]
-pub enum EncryptionKeyError {
-    #[error("cannot be read")]
-    Read(#[source] io::Error),
-    #[error("does not hold 32 bytes in base64, as `lictor keygen` prints them")]
-    Content,
+fn encrypt(key: &Key, plain: &PrivateKeyPem) -> Option<PrivateKeyPem> {
+    let cipher = RandomizedNonceKey::new(&AES_256_GCM, key.expose()).ok()?;
+    let mut text = plain.expose().as_bytes().to_vec();
+    let nonce = cipher.seal_in_place_append_tag(Aad::from(ENCRYPTED_KEY_PREFIX), &mut text).ok()?;
+    let sealed = [nonce.as_ref().as_slice(), &text].concat();
+    Some(PrivateKeyPem::new(format!("{ENCRYPTED_KEY_PREFIX}{}", BASE64_STANDARD.encode(sealed))))
 }
 
-impl KeyEncryption {
-    pub fn load(path: &Path) -> Result<Self, EncryptionKeyError> {
-        let text = lictor_api::text_file::read(path).map_err(EncryptionKeyError::Read)?;
-        let bytes = BASE64_STANDARD.decode(text.trim()).map_err(|_| EncryptionKeyError::Content)?;
-        let key = RandomizedNonceKey::new(&AES_256_GCM, &bytes);
-        key.map(Self).map_err(|_| EncryptionKeyError::Content)
-    }
-
-    fn encrypt(&self, key: &PrivateKeyPem) -> Result<PrivateKeyPem, CaError> {
-        let mut text = key.expose().as_bytes().to_vec();
-        let nonce = self.0.seal_in_place_append_tag(Aad::from(ENCRYPTED_KEY_PREFIX), &mut text);
-        let nonce = nonce.map_err(|_| CaError::EncryptionFailed)?;
-        let sealed = [nonce.as_ref().as_slice(), &text].concat();
-        Ok(PrivateKeyPem::new(format!("{ENCRYPTED_KEY_PREFIX}{}", BASE64_STANDARD.encode(sealed))))
-    }
-
-    /// Decrypts a stored CA signing key, given without its [`ENCRYPTED_KEY_PREFIX`]. Returns `None`
-    /// if the signing key was encrypted with a different encryption key.
-    fn decrypt(&self, sealed: &str) -> Option<PrivateKeyPem> {
-        let sealed = BASE64_STANDARD.decode(sealed).ok()?;
-        let (nonce, text) = sealed.split_first_chunk::<NONCE_LEN>()?;
-        let (nonce, mut text) = (Nonce::assume_unique_for_key(*nonce), text.to_vec());
-        let text = self.0.open_in_place(nonce, Aad::from(ENCRYPTED_KEY_PREFIX), &mut text).ok()?;
-        Some(PrivateKeyPem::new(String::from_utf8(text.to_vec()).ok()?))
-    }
+/// Returns `None` unless `key` has encrypted the signing key.
+fn decrypt(key: &Key, stored: &PrivateKeyPem) -> Option<PrivateKeyPem> {
+    let cipher = RandomizedNonceKey::new(&AES_256_GCM, key.expose()).ok()?;
+    let sealed =
+        BASE64_STANDARD.decode(stored.expose().strip_prefix(ENCRYPTED_KEY_PREFIX)?).ok()?;
+    let (nonce, text) = sealed.split_first_chunk::<NONCE_LEN>()?;
+    let (nonce, mut text) = (Nonce::assume_unique_for_key(*nonce), text.to_vec());
+    let text = cipher.open_in_place(nonce, Aad::from(ENCRYPTED_KEY_PREFIX), &mut text).ok()?;
+    Some(PrivateKeyPem::new(String::from_utf8(text.to_vec()).ok()?))
 }
 
 fn is_encrypted(key: &PrivateKeyPem) -> bool {
@@ -65,10 +44,9 @@ fn is_encrypted(key: &PrivateKeyPem) -> bool {
 }
 
 impl MeshCa {
-    /// Sets the key used to encrypt signing keys before they are stored.
     #[must_use]
-    pub fn with_key_encryption(self, encryption: Option<KeyEncryption>) -> Self {
-        Self { encryption, ..self }
+    pub fn with_key_encryption(self, keyring: Keyring) -> Self {
+        Self { keyring, ..self }
     }
 
     /// Returns `ca` with its signing key decrypted.
@@ -76,33 +54,39 @@ impl MeshCa {
         &self,
         ca: &Arc<CertificateAuthority>,
     ) -> Result<Arc<CertificateAuthority>, CaError> {
-        let Some(sealed) = ca.signing_key.expose().strip_prefix(ENCRYPTED_KEY_PREFIX) else {
+        if !is_encrypted(&ca.signing_key) {
             return Ok(ca.clone());
-        };
-        let encryption = self.encryption.as_ref().ok_or(CaError::KeyEncrypted)?;
-        let signing_key = encryption.decrypt(sealed).ok_or(CaError::OtherEncryptionKey)?;
+        }
+        if self.keyring.is_empty() {
+            return Err(CaError::KeyEncrypted);
+        }
+        let signing_key = self.keyring.keys().find_map(|key| decrypt(key, &ca.signing_key));
+        let signing_key = signing_key.ok_or(CaError::OtherEncryptionKey)?;
         Ok(Arc::new(CertificateAuthority { signing_key, ..(**ca).clone() }))
     }
 
     /// Returns `key` in its stored form: encrypted if encryption is configured, otherwise
     /// unchanged.
     pub(super) fn encrypt_signing_key(&self, key: PrivateKeyPem) -> Result<PrivateKeyPem, CaError> {
-        match &self.encryption {
-            Some(encryption) => encryption.encrypt(&key),
+        match self.keyring.first() {
+            Some(first) => encrypt(first, &key).ok_or(CaError::EncryptionFailed),
             None => Ok(key),
         }
     }
 
-    /// Returns whether the CA's stored signing key is plaintext although encryption is configured.
-    pub(super) fn signing_key_needs_encryption(&self, ca: &CertificateAuthority) -> bool {
-        let key = &ca.signing_key;
-        self.encryption.is_some() && !key.expose().is_empty() && !is_encrypted(key)
+    /// Returns whether the stored signing key is readable, but not encrypted with the first key.
+    pub fn signing_key_needs_encryption(&self, ca: &CertificateAuthority) -> bool {
+        let stored = &ca.signing_key;
+        match is_encrypted(stored) {
+            true => self.keyring.keys().position(|key| decrypt(key, stored).is_some()) > Some(0),
+            false => !self.keyring.is_empty() && !stored.expose().is_empty(),
+        }
     }
 
     /// Waits until [`Self::signing_key_needs_encryption`] is true. Never completes if encryption is
     /// not configured.
     pub(super) async fn wait_for_unencrypted_key(&self) {
-        if self.encryption.is_none() {
+        if self.keyring.is_empty() {
             return std::future::pending().await;
         }
         let exposed = self.server.store().wait_for(|state: &State, topics: &mut WatchSet| {
@@ -112,18 +96,23 @@ impl MeshCa {
         exposed.await;
     }
 
-    /// Encrypts the CA's stored signing key if the key is plaintext. The caller may retry after an
-    /// error.
+    /// Encrypts the CA's stored signing key with the first key. The caller may retry after an error.
     pub(super) async fn encrypt_stored_key(
         &self,
-        ca: &CertificateAuthority,
+        ca: &Arc<CertificateAuthority>,
     ) -> Result<(), CaError> {
         if !self.signing_key_needs_encryption(ca) {
             return Ok(());
         }
         let root = ca.active_root().ok_or(CaError::NotInitialized)?.id.clone();
-        let signing_key = self.encrypt_signing_key(ca.signing_key.clone())?;
-        if self.propose(CaCommand::ReplaceKey { root: root.clone(), signing_key }).await? {
+        let signing_key =
+            self.encrypt_signing_key(self.decrypt_signing_key(ca)?.signing_key.clone())?;
+        let level = self.server.store().snapshot().cluster.feature_level;
+        let roots_index = (level >= SEALING_LEVEL).then_some(ca.roots_index);
+        if self
+            .propose(CaCommand::ReplaceKey { root: root.clone(), signing_key, roots_index })
+            .await?
+        {
             tracing::info!(root, "encrypted the stored CA signing key");
         }
         Ok(())
@@ -146,10 +135,8 @@ mod tests {
         testing::start_single_server,
     };
 
-    fn test_encryption_key(byte: u8) -> Option<KeyEncryption> {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), BASE64_STANDARD.encode([byte; 32]) + "\n").unwrap();
-        Some(KeyEncryption::load(file.path()).unwrap())
+    fn test_encryption_key(byte: u8) -> Keyring {
+        Keyring::parse(&BASE64_STANDARD.encode([byte; 32])).unwrap()
     }
 
     fn stored_signing_key(authority: &MeshCa) -> String {
@@ -161,10 +148,15 @@ mod tests {
     async fn signing_requires_the_matching_encryption_key() {
         let server = start_single_server().await;
         let with = |encryption| MeshCa::new(server.clone(), "dc1").with_key_encryption(encryption);
-        let (plain, ours) = (with(None), with(test_encryption_key(1)));
+        let (plain, ours) = (with(Keyring::default()), with(test_encryption_key(1)));
         plain.initialize_ca(&test_ca_config()).await.unwrap();
         let before = stored_signing_key(&plain);
         assert!(before.contains("PRIVATE KEY"));
+
+        let mut outdated = plain.current_ca().await.unwrap();
+        Arc::make_mut(&mut outdated).roots_index -= 1;
+        ours.encrypt_stored_key(&outdated).await.unwrap();
+        assert_eq!(stored_signing_key(&ours), before);
 
         ours.initialize_ca(&test_ca_config()).await.unwrap();
         assert!(
@@ -182,6 +174,11 @@ mod tests {
         let other =
             with(test_encryption_key(2)).sign(&csr_with_uris(&[]), "web", None).await.unwrap_err();
         assert!(matches!(other, CaError::OtherEncryptionKey), "{other}");
+
+        let both = [2, 1].map(|it| BASE64_STANDARD.encode([it; 32])).join("\n");
+        with(Keyring::parse(&both).unwrap()).initialize_ca(&test_ca_config()).await.unwrap();
+        with(test_encryption_key(2)).sign(&csr_with_uris(&[]), "web", None).await.unwrap();
+        assert!(matches!(ours.signing_error(), Some(CaError::OtherEncryptionKey)));
     }
 
     #[tokio::test]
@@ -195,7 +192,9 @@ mod tests {
             let ca = server.store().snapshot().ca.clone().unwrap();
             let root = ca.active_root().unwrap().id.clone();
             let signing_key = ours.decrypt_signing_key(&ca).unwrap().signing_key.clone();
-            ours.propose(CaCommand::ReplaceKey { root, signing_key }).await.unwrap();
+            ours.propose(CaCommand::ReplaceKey { root, signing_key, roots_index: None })
+                .await
+                .unwrap();
             let encrypted = server.store().wait_for(|state: &State, topics: &mut WatchSet| {
                 topics.add(Topic::Roots);
                 is_encrypted(&state.ca.as_ref()?.signing_key).then_some(())
@@ -226,15 +225,5 @@ mod tests {
         assert!(matches!(refused, CaError::OtherEncryptionKey), "{refused}");
         second.update_ca_config(test_ca_config(), Some(&new()), None, true).await.unwrap();
         second.sign(&csr_with_uris(&[]), "web", None).await.unwrap();
-    }
-
-    #[test]
-    fn rejects_invalid_key_file() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        for content in ["", "no key", &BASE64_STANDARD.encode([1; 16])] {
-            std::fs::write(file.path(), content).unwrap();
-            let refused = KeyEncryption::load(file.path()).err().unwrap();
-            assert!(matches!(refused, EncryptionKeyError::Content), "{content:?}");
-        }
     }
 }

@@ -74,6 +74,9 @@ pub struct RestoreResponse {
     /// Set if a secondary could not keep that data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replication_warning: Option<String>,
+    /// Set if the server cannot decrypt the restored CA key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_warning: Option<String>,
 }
 
 /// The number and the encoded size of the records of one type.

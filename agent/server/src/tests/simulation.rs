@@ -133,6 +133,7 @@ impl SimulatedHost {
                 // from a snapshot.
                 compaction: Compaction { threshold: 40, ..Compaction::default() },
                 log_writes: LogWrites::Inline,
+                keyring: lictor_consensus::Keyring::default(),
                 boot_clock: self.boot_clock(),
                 peers: simulated_peer_directory(directory),
             };

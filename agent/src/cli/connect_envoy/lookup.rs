@@ -84,6 +84,13 @@ impl Defaults {
     }
 }
 
+/// Returns only the rules. They arrived with the token, so the agent has them in an outage.
+pub(super) async fn known_rules(client: &Client, id: &str) -> anyhow::Result<Defaults> {
+    let path = format!("/v1/agent/service/{}", escape(id));
+    let rules = client.get(&path, &[(BOOTSTRAP_PARAMETER, "")]).await?.success()?.document()?;
+    Ok(Defaults::new(&rules, true))
+}
+
 pub(super) async fn defaults(client: &Client) -> anyhow::Result<Defaults> {
     let mut current = Box::pin(current_defaults(client));
     let early = tokio::time::timeout(SERVER_WAIT, &mut current).await;

@@ -44,10 +44,9 @@ pub(super) struct Rendered {
 }
 
 impl Sidecar {
-    /// Without `defaults` the profile is unknown, so the strict rules apply.
-    pub(super) fn set_rules(&mut self, defaults: Option<&Defaults>) {
-        self.is_restricted = defaults.is_none_or(|it| it.is_restricted);
-        self.needs_ticket = defaults.is_none_or(|it| it.needs_ticket);
+    pub(super) fn add_rules(&mut self, defaults: &Defaults) {
+        self.is_restricted |= defaults.is_restricted;
+        self.needs_ticket |= defaults.needs_ticket;
     }
 
     /// Adds the keys of `proxy-defaults` that the registration does not set.

@@ -30,7 +30,7 @@ fn render_with_rule(config: &Value, flags: &str, is_restricted: bool) -> Rendere
         agent: AgentAddress::Unix("s".into()),
         tls: None,
         token: None,
-        admin: Some(subcommand.admin_bind),
+        admin: Some(subcommand.admin_address()),
         gateway_health_listener: None,
     };
     let mut sidecar = Sidecar { datacenter: "dc1".to_owned(), is_restricted, ..Sidecar::default() };
@@ -84,6 +84,22 @@ fn source_networks_are_rejected_where_they_have_no_effect() {
     check("-bootstrap=false -gateway mesh").unwrap();
     check("-bootstrap=false -gateway api").unwrap_err();
     check("-gateway mesh").unwrap_err();
+}
+
+#[tokio::test]
+async fn strict_profile_gets_a_private_admin_socket() {
+    let mut sidecar = Sidecar::default();
+    assert_eq!(command("").admin_socket(&sidecar), None);
+    sidecar.needs_ticket = true;
+    assert_eq!(command("-admin-bind 127.0.0.1:19000").admin_socket(&sidecar), None);
+    let subcommand = command("-envoy-ready-bind-address ::1 -envoy-ready-bind-port 9104");
+    sidecar.admin_socket = subcommand.admin_socket(&sidecar);
+    let bootstrap = build("-grpc-addr unix://s").await.unwrap();
+    let document = sidecar.render(&bootstrap, &subcommand.envoy).unwrap().document;
+    let path = sidecar.admin_socket.unwrap();
+    assert_eq!(document["admin"]["address"], json!({ "pipe": { "path": path, "mode": 0o600 } }));
+    assert!(document["static_resources"]["clusters"][1].to_string().contains(&path));
+    assert_eq!(Bootstrap::from_json(document.to_string().as_bytes()).unwrap().admin, None);
 }
 
 #[test]

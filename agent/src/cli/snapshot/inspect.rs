@@ -273,8 +273,10 @@ mod tests {
             let command = KvCommand::Set { key: (*key).to_owned(), flags: 0, value };
             apply(&mut state, n as u64 + 9, Command::Kv(command), &mut ChangedTopics::default());
         }
-        let mut archive =
-            archive::unpack(&archive::pack(&state, 2, vec![], 5, Vec::new()).unwrap()[..]).unwrap();
+        let mut archive = archive::unpack(
+            &archive::pack(&state, &<_>::default(), 2, vec![], 5, Vec::new()).unwrap()[..],
+        )
+        .unwrap();
         // Pin the size, which changes whenever the state gains a table.
         archive.meta.size = 2338;
         let details = key_prefix_stats(&archive.state, 2, "a/");

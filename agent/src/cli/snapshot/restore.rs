@@ -84,7 +84,7 @@ pub(super) async fn upload(
     if let Ok(mut response) = serde_json::from_slice::<RestoreResponse>(&answer.body) {
         response.warnings.retain(|it| !printed.contains(it));
         super::print_import_warnings(&response.warnings);
-        if let Some(warning) = response.replication_warning {
+        for warning in response.replication_warning.iter().chain(&response.ca_warning) {
             output::print_error_line(format!("Warning: {warning}"));
         }
         if !response.kept.is_empty() {

@@ -1,5 +1,6 @@
 //! The rules of the security profile for the writes of one team.
 
+mod alias_checks;
 mod fixture;
 mod random_writes;
 mod secrets;

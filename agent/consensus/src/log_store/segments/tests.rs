@@ -335,6 +335,7 @@ async fn failed_write_is_fatal_and_not_acknowledged() {
         location,
         LogWrites::Thread,
         Arc::default(),
+        Arc::default(),
         fault.clone(),
     )
     .unwrap();

@@ -1,24 +1,10 @@
 //! Lists the records of every table, for the commands that show the contents of a snapshot.
 
-use lictor_api::{
-    Secret,
-    types::{
-        acl::{AuthMethod, AuthMethodConfig, Token},
-        connect::BuiltinCaConfig,
-        gateway_api::{CertificateRecord, Record},
-        prepared_query::PreparedQuery,
-    },
-};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::SnapshotBody;
-use crate::state::{
-    State,
-    gateway_record::SnapshotRow,
-    holder::{Holder, HolderKind},
-    observed_calls::PairRecord,
-};
+use crate::state::{State, gateway_record::SnapshotRow, observed_calls::PairRecord};
 
 /// A record as JSON, with the name of its type. Types that Consul has use Consul's name.
 pub type NamedRecord = (&'static str, Value);
@@ -29,6 +15,8 @@ impl State {
     /// Lists all records. The CA's key and credentials, token secrets, the configuration of auth
     /// methods, the tokens of prepared queries and the keys of Kubernetes Secrets are omitted.
     pub fn records(&self) -> impl Iterator<Item = NamedRecord> + use<> {
+        let mut body = self.to_snapshot_body();
+        body.remove_secrets();
         // The pattern names every field, so that the compiler reports a table that is not listed.
         let SnapshotBody {
             nodes,
@@ -71,7 +59,8 @@ impl State {
             claims_index: _,
             staging: _,
             cluster: _,
-        } = self.to_snapshot_body();
+            sealed: _,
+        } = body;
         let roots = ca.as_ref().map(|ca| ca.roots.clone()).unwrap_or_default();
         let observed_pairs = observed_calls.map(|record| record.pairs).unwrap_or_default();
         let tables = [
@@ -83,22 +72,22 @@ impl State {
             table("LockDelay", lock_delays, |(key, delay)| json!({ "Key": key, "Delay": delay })),
             table("ConfigEntry", config_entries, to_json),
             table("ConnectCA", roots, to_json),
-            table("ConnectCAConfig", ca, |ca| ca_config_without_credentials(&ca.config)),
+            table("ConnectCAConfig", ca, |ca| to_json(&ca.config)),
             table("Autopilot", autopilot, to_json),
             table("Session", sessions, to_json),
             table("CoordinateBatchUpdate", coordinates, |(_, entry)| to_json(entry)),
-            table("PreparedQuery", prepared_queries, |query| query_without_token(&query)),
-            table("ACLToken", acl_tokens, |stored| token_without_secret(&stored.token)),
+            table("PreparedQuery", prepared_queries, to_json),
+            table("ACLToken", acl_tokens, |stored| to_json(&stored.token)),
             table("ACLPolicy", acl_policies, to_json),
             table("ACLRole", acl_roles, to_json),
-            table("ACLAuthMethod", acl_auth_methods, |method| method_without_config(&method)),
+            table("ACLAuthMethod", acl_auth_methods, to_json),
             table("ACLBindingRule", acl_binding_rules, to_json),
             table("ServiceVirtualIP", virtual_addresses, service_record),
             table("ServiceClaim", claims, to_json),
             table("RevokedPods", revoked_pods, service_record),
-            table("CertificateHolder", holders, |it| holder_without_fingerprint(it.holder.clone())),
+            table("CertificateHolder", holders, |it| to_json(&it.holder)),
             table("ServiceRoute", service_routes, to_json),
-            table("GatewayRecord", gateway_records, gateway_record_without_key),
+            table("GatewayRecord", gateway_records, gateway_record),
             table("ObservedCall", observed_pairs, observed_pair_record),
             table("Replication", replication.filter(|it| it.primary.is_some()), to_json),
         ];
@@ -133,40 +122,6 @@ fn observed_pair_record((source, destination, history): PairRecord) -> Value {
     json!({ "Source": source, "Destination": destination, "Record": history })
 }
 
-fn ca_config_without_credentials(config: &BuiltinCaConfig) -> Value {
-    let vault = config.vault.as_ref().map(|vault| Box::new(vault.with_hidden_credentials()));
-    to_json(BuiltinCaConfig { vault, ..config.clone() })
-}
-
-fn gateway_record_without_key((cluster, row): SnapshotRow) -> Value {
-    let record = match &*row.record {
-        Record::Certificate(record) => {
-            let certificate = record.certificate.clone();
-            to_json(Record::Certificate(CertificateRecord {
-                certificate,
-                private_key: Secret::default(),
-            }))
-        }
-        record @ (Record::Gateway(_) | Record::Route(_)) => to_json(record),
-    };
-    json!({ "Cluster": cluster, "Key": row.key, "Digest": row.digest, "Record": record })
-}
-
-fn holder_without_fingerprint(mut holder: Holder) -> Value {
-    if let HolderKind::Token { fingerprint, .. } = &mut holder.kind {
-        *fingerprint = 0;
-    }
-    to_json(holder)
-}
-
-fn query_without_token(query: &PreparedQuery) -> Value {
-    to_json(PreparedQuery { token: Secret::default(), ..query.clone() })
-}
-
-fn token_without_secret(token: &Token) -> Value {
-    to_json(Token { secret_id: Secret::default(), ..token.clone() })
-}
-
-fn method_without_config(method: &AuthMethod) -> Value {
-    to_json(AuthMethod { config: AuthMethodConfig::default(), ..method.clone() })
+fn gateway_record((cluster, row): SnapshotRow) -> Value {
+    json!({ "Cluster": cluster, "Key": row.key, "Digest": row.digest, "Record": to_json(&row.record) })
 }

@@ -77,7 +77,7 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_claim_samples(&mut script);
     push_pod_samples(&mut script);
     let signing_key = PrivateKeyPem::new("the third key, encrypted".to_owned());
-    let replace = CaCommand::ReplaceKey { root: "third".into(), signing_key };
+    let replace = CaCommand::ReplaceKey { root: "third".into(), signing_key, roots_index: None };
     script.push(Command::Ca(Box::new(replace)));
     push_cluster_id_sample(&mut script);
     push_prepared_query_samples(&mut script);

@@ -138,3 +138,17 @@ fn snapshot_preserves_checksum_and_detects_corruption() {
         assert!(!is_whole(wrong));
     }
 }
+
+#[test]
+fn sealed_snapshot_opens_whole_and_lists_its_records_without_the_key() {
+    use snapshot::SealedSecrets::{Omit, Open};
+    let (state, mut sealed) = (state_with_all_samples().without_pending_restore(), Vec::new());
+    let invert = |bytes: &[u8]| Ok(Vec::from_iter(bytes.iter().map(|it| !it)));
+    state.sealed_encoder(&invert).unwrap().write(&mut sealed).unwrap();
+    let read = |secrets| State::read_sealed_snapshot(&mut &sealed[..], secrets).unwrap();
+    assert_eq!(read(Open(&invert)).checksum().unwrap(), state.checksum().unwrap());
+    let public = read(Omit);
+    assert_eq!(public.records().count(), state.records().count());
+    assert_eq!(public.ca.unwrap().signing_key.expose(), "");
+    assert!(matches!(State::from_snapshot(&sealed), Err(snapshot::SnapshotError::Sealed(_))));
+}

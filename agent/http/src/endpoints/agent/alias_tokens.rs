@@ -67,9 +67,6 @@ pub(super) fn authorize_check(cx: &Context, check: &CheckDefinition) -> Result<(
     }
     let problem = format!("an alias check reveals the health of the instance {id:?}");
     let found = agent.store.snapshot().cluster.security.violation(Rule::AliasChecks, "", problem);
-    let is_enforced = match agent.server() {
-        Some(_) => found.is_enforced,
-        None => agent.forwarder.restricts_aliases(),
-    };
+    let is_enforced = agent.enforces(Rule::AliasChecks);
     cx.enforce(|_| vec![Violation { is_enforced, ..found }])
 }

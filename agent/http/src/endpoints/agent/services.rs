@@ -5,11 +5,15 @@ use std::collections::BTreeMap;
 use lictor_api::{
     GoDuration, ServiceId,
     contract::META_POD_UID,
-    envoy_settings::{ANY_PROXY, TICKET_FIELD, TICKET_PARAMETER},
+    envoy_settings::{
+        ANY_PROXY, BOOTSTRAP_PARAMETER, NEEDS_TICKET_FIELD, RESTRICTED_FIELD, TICKET_FIELD,
+        TICKET_PARAMETER,
+    },
     go::{self, parse_bool},
     types::{
         agent::{AgentService, ServiceDefinition},
         catalog::{NodeService, ServiceKind, Weights},
+        security::Rule,
     },
 };
 use lictor_core::acl::Access;
@@ -56,6 +60,12 @@ pub(crate) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
         let local = table.service(&id).ok_or_else(|| HttpError::UnknownServiceId(id.clone()))?;
         cx.authorize(&access(&local.service, false))?;
         let mut row = AgentService::new(&local.service, &datacenter);
+        if request.has(BOOTSTRAP_PARAMETER) {
+            return Response::json(&serde_json::json!({
+                RESTRICTED_FIELD: cx.agent.enforces(Rule::EnvoyBootstrap),
+                NEEDS_TICKET_FIELD: cx.agent.enforces(Rule::EnvoyToken),
+            }));
+        }
         if request.has(TICKET_PARAMETER) {
             let ticket = ticket_for(row, &request).ok_or(HttpError::TicketRequest)?;
             let issued = Box::pin(cx.agent.tickets.issue(&ticket)).await;
@@ -100,6 +110,7 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
     if !definition.name.is_empty() {
         let of_pod = definition.meta.contains_key(META_POD_UID);
         caller.authorize(&Access::Service { name: &definition.name, write: true, of_pod })?;
+        alias_tokens::authorize_service(&cx, &definition)?;
         cx.enforce_local_shares().await?;
     }
     // COMPAT: if `?replace-existing-checks` is present, it counts as true unless its value is

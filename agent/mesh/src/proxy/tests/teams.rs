@@ -356,6 +356,31 @@ fn empty_trusted_proxies_are_rejected_and_match_no_peer_under_strict() {
 }
 
 #[test]
+fn listener_key_must_be_in_a_key_directory() {
+    use lictor_api::mesh::v1::gateway_certificate::Source;
+    for (profile, directory, is_served) in [
+        (Profile::Consul, None, true),
+        (Profile::Consul, Some("/other"), false),
+        (Profile::Strict, None, false),
+        (Profile::Strict, Some("/keys"), true),
+    ] {
+        let (mut state, kind) = (mesh(profile), "file-system-certificate");
+        let files = json!({"Certificate": "/cert", "PrivateKey": "/keys/key"});
+        apply(&mut state, upsert(kind, "shop", files));
+        let mut listener = http_listener("public", 443, "");
+        listener["TLS"] = json!({"Certificates": [{"Kind": kind, "Name": "shop"}]});
+        apply(&mut state, upsert("api-gateway", "edge", json!({"Listeners": [listener]})));
+        let directories = Vec::from_iter(directory.map(str::to_owned));
+        let options = CompileOptions { key_directories: &directories, ..TEST_OPTIONS };
+        let gateway = registration(ServiceKind::ApiGateway);
+        let update = TestStream::default().next_update(&state, &gateway, options).0.unwrap();
+        let source = update.gateway.unwrap().certificates.remove(0).source;
+        assert_eq!(matches!(source, Some(Source::Files(_))), is_served, "{profile} {source:?}");
+        assert_eq!(is_reported(&state, "key-files"), profile == Profile::Consul);
+    }
+}
+
+#[test]
 fn key_file_must_be_in_a_key_directory() {
     for (profile, directory, file, is_served) in [
         (Profile::Consul, None, "/etc/key", true),

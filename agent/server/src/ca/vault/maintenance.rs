@@ -65,7 +65,7 @@ impl MeshCa {
     }
 
     async fn watch_vault(&self, config: &VaultCaConfig, is_leader: bool) {
-        if self.encryption.is_some() && config.contains_credentials() {
+        if self.keyring.is_empty() && config.contains_credentials() {
             tracing::warn!("{UNENCRYPTED_CREDENTIALS}");
         }
         let earliest_renewal = SystemTime::UNIX_EPOCH;

@@ -194,7 +194,11 @@ async fn leader_requests_an_intermediate_if_the_state_has_no_key() {
     fixture.authority.initialize_ca(&fixture.config).await.unwrap();
     let root = fixture.stored_ca().active_root().unwrap().clone();
     let signing_key = PrivateKeyPem::default();
-    fixture.authority.propose(CaCommand::ReplaceKey { root: root.id, signing_key }).await.unwrap();
+    fixture
+        .authority
+        .propose(CaCommand::ReplaceKey { root: root.id, signing_key, roots_index: None })
+        .await
+        .unwrap();
     assert!(matches!(fixture.authority.signing_error(), Some(CaError::NoIntermediate)));
     fixture.maintain_until(|| fixture.authority.signing_error().is_none()).await;
     fixture.assert_new_leaf_is_trusted_by(&root.root_cert).await;

@@ -21,7 +21,8 @@ fn archive_writer(archive: &[u8]) -> impl FnOnce(&mut ArchiveDraft) -> Result<()
 fn keeps_newest_archives_and_unrelated_files() {
     let directory = tempfile::tempdir().unwrap();
     let settings = snapshot_settings(directory.path());
-    let archive = archive::pack(&State::default(), 1, vec![], 0, Vec::new()).unwrap();
+    let archive =
+        archive::pack(&State::default(), &<_>::default(), 1, vec![], 0, Vec::new()).unwrap();
     save_and_prune(&settings, archive_writer(&archive), 99, test_timestamp(0)).unwrap();
     for name in ["lictor-mine.snap", "notes.txt"] {
         fs::write(settings.path.join(name), "mine").unwrap();
@@ -51,7 +52,8 @@ fn keeps_newest_archives_and_unrelated_files() {
 fn future_dated_archives_are_pruned_first() {
     let directory = tempfile::tempdir().unwrap();
     let settings = snapshot_settings(directory.path());
-    let archive = archive::pack(&State::default(), 1, vec![], 0, Vec::new()).unwrap();
+    let archive =
+        archive::pack(&State::default(), &<_>::default(), 1, vec![], 0, Vec::new()).unwrap();
     let save = |second| {
         save_and_prune(&settings, archive_writer(&archive), 1, test_timestamp(second)).unwrap()
     };
@@ -65,7 +67,8 @@ fn future_dated_archives_are_pruned_first() {
 fn invalid_archive_does_not_replace_valid_one() {
     let directory = tempfile::tempdir().unwrap();
     let settings = Snapshots { retain: 1, ..snapshot_settings(directory.path()) };
-    let archive = archive::pack(&State::default(), 1, vec![], 0, Vec::new()).unwrap();
+    let archive =
+        archive::pack(&State::default(), &<_>::default(), 1, vec![], 0, Vec::new()).unwrap();
     let good = save_and_prune(&settings, archive_writer(&archive), 1, test_timestamp(0)).unwrap();
     save_and_prune(&settings, archive_writer(b"rubbish"), 2, test_timestamp(1)).unwrap_err();
     assert_eq!(list_scheduled_archives(&settings.path).unwrap(), [good]);
@@ -77,7 +80,8 @@ fn new_leader_waits_for_rest_of_snapshot_interval() {
     let settings = snapshot_settings(directory.path());
     let now = SystemTime::now();
     assert_eq!(delay_until_first_save(&settings, now), Duration::ZERO);
-    let archive = archive::pack(&State::default(), 1, vec![], 0, Vec::new()).unwrap();
+    let archive =
+        archive::pack(&State::default(), &<_>::default(), 1, vec![], 0, Vec::new()).unwrap();
     save_and_prune(&settings, archive_writer(&archive), 1, test_timestamp(0)).unwrap();
     let later = now + Duration::from_secs(600);
     let pause = delay_until_first_save(&settings, later);

@@ -40,7 +40,7 @@ async fn local_alias_needs_read_access_under_strict() {
 }
 
 #[tokio::test]
-async fn client_agent_enforces_the_alias_rule_of_its_servers() {
+async fn client_agent_applies_the_rules_of_its_servers() {
     let deny = |it: &mut RuntimeConfig| (it.acl.enabled, it.acl.default_allow) = (true, false);
     let strict = |it: &mut RuntimeConfig| {
         deny(it);
@@ -65,5 +65,13 @@ async fn client_agent_enforces_the_alias_rule_of_its_servers() {
         String::from_utf8_lossy(&response.body).contains("alias-checks")
     })
     .await;
+    let registration = r#"{"Name": "web"}"#;
+    assert_eq!(
+        send(&pair.client, "PUT /v1/agent/service/register", &[], registration).await.status,
+        200
+    );
+    let rules = send(&pair.client, "GET /v1/agent/service/web?envoy-bootstrap", &[], "").await;
+    let rules: serde_json::Value = serde_json::from_slice(&rules.body).unwrap();
+    assert_eq!(rules, json!({"IsBootstrapRestricted": true, "NeedsTicket": true}));
     pair.stop().await;
 }
