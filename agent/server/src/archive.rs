@@ -40,12 +40,11 @@ use lictor_core::{
     },
 };
 use lictor_runtime::{files::is_disk_full, memory::memory_bytes};
+use lictor_transport::MAX_COMMAND_BYTES;
 use serde::{Deserialize, Serialize};
 use tar::EntryType;
 
-use crate::consul_import::{
-    self, CONSUL_STATE_PREFIX, ImportError, ImportReport, MAX_RECORD_BYTES,
-};
+use crate::consul_import::{self, CONSUL_STATE_PREFIX, ImportError, ImportReport};
 pub use file::{ArchiveDraft, UNVERIFIED_FILE_SUFFIX, UploadedArchive, create_unlinked_file};
 
 /// Smallest value that [`max_state_bytes`] returns, even on a machine with little memory.
@@ -281,7 +280,7 @@ fn unpack_with(
     } else {
         UnsupportedLevel::check(state.cluster.feature_level).map_err(ArchiveError::Level)?;
         check_meta_field("index", meta.index, state.index)?;
-        check_entry_sizes(&state, MAX_RECORD_BYTES as u64)?;
+        check_entry_sizes(&state, MAX_COMMAND_BYTES as u64)?;
     }
     Ok(UnpackedArchive { meta, state, import })
 }
@@ -370,7 +369,7 @@ fn snapshot_error_to_archive_error(error: SnapshotError) -> ArchiveError {
     }
 }
 
-/// Neither a write nor an import from Consul can store an entry above [`MAX_RECORD_BYTES`].
+/// Neither a write nor an import from Consul can store an entry above [`MAX_COMMAND_BYTES`].
 fn check_entry_sizes(state: &State, limit: u64) -> Result<(), ArchiveError> {
     let mut sizes = state.kv.list("").map(|it| (it.key.len() + it.value.len()) as u64);
     let oversized = sizes.find(|it| *it > limit);

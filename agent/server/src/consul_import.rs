@@ -38,7 +38,6 @@ pub use self::{
     report::{ImportReport, ImportWarning, RecordTotals, RestoreResponse},
     review::review_exported_entries,
 };
-pub(crate) use records::MAX_RECORD_BYTES;
 
 /// The first bytes of Consul's `state.bin`: a map with the single key `LastIndex`.
 pub const CONSUL_STATE_PREFIX: &[u8] = b"\x81\xa9LastIndex";

@@ -435,10 +435,9 @@ fn reads_consul_tar_layout() {
 
 #[test]
 fn oversized_kv_entry_is_rejected() {
-    use lictor_core::fsm::{Command, KvCommand, apply};
     let mut state = State::default();
     let set = KvCommand::Set { key: "k".into(), flags: 0, value: "value".into() };
-    apply(&mut state, 1, Command::Kv(set), &mut <_>::default());
+    fsm::apply(&mut state, 1, Command::Kv(set), &mut <_>::default());
     check_entry_sizes(&state, 6).unwrap();
     let error = check_entry_sizes(&state, 5).unwrap_err().to_string();
     assert_eq!(error, "a KV entry has 6 bytes; at most 5 are accepted");

@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Maximum size of one record. Consul's default limit for a KV value is 512 KiB.
-pub(crate) const MAX_RECORD_BYTES: usize = 32 << 20;
+pub(super) const MAX_RECORD_BYTES: usize = 32 << 20;
 const READ_BYTES: usize = 256 << 10;
 /// Record types from this number on belong to Consul Enterprise.
 pub(super) const FIRST_ENTERPRISE_TYPE: u8 = 64;
