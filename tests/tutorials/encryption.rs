@@ -459,6 +459,11 @@ fn missing_or_wrong_key_stops_a_start_and_a_restore() {
     server.plant_secrets();
     let id = server.wait_until_sealed("plaintext");
     assert_success(&server.snapshot("save", "sealed.snap"));
+    for (key, is_reported) in [(OLD_KEY, false), (NEW_KEY, true)] {
+        server.set_keys(&[key]);
+        let report = text(&server.agent.cli(&["doctor", "-token", MANAGEMENT_TOKEN]));
+        assert_eq!(report.contains("cannot restart"), is_reported, "{report}");
+    }
     server.stop();
 
     for keys in [Vec::new(), vec![NEW_KEY]] {

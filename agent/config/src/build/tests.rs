@@ -185,7 +185,7 @@ fn errors_name_the_key_and_value() {
         (r#"{"security":{"profile":"Strict"}}"#, "\"Strict\" is neither"),
         (r#"{"server":true,"security":{"profile":"strict"}}"#, "needs acl.enabled"),
         (r#"{"security":{"except":["entry-share"]}}"#, "security.profile is required"),
-        (r#"{"security":{"profile":"consul","except":["gateway-jwt"]}}"#, "can be lifted: auto-"),
+        (r#"{"security":{"profile":"consul","except":["gateway-jwt"]}}"#, "can be lifted: alias"),
         (r#"{"security":{"profile":"consul","mesh_gateways":["*"]}}"#, "has \"*\""),
         (r#"{"default_intention_policy":"maybe"}"#, "\"maybe\""),
         (r#"{"recursors":["10.0.0.256"]}"#, "recursors \"10.0.0.256\""),

@@ -83,3 +83,15 @@ async fn existing_data_is_not_sealed_while_a_downgrade_is_possible() {
         assert_eq!(sealing.key().is_some(), level == 17);
     }
 }
+
+#[tokio::test]
+async fn running_server_seals_its_data_once_it_applies_the_level() {
+    let directory = tempfile::tempdir().unwrap();
+    let (consensus, _) = start(Some(directory.path())).await;
+    write_keys(&consensus, 0..30).await;
+    consensus.shutdown().await;
+    // The replay of the log raises the level again, after the start.
+    fs::write(directory.path().join("raft/feature-level"), "16\n").unwrap();
+    reseal(directory.path(), &[1]).await;
+    assert!(!has_plaintext(directory.path()));
+}

@@ -35,7 +35,8 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
     if !cx.agent.audit.is_enabled() {
         report.servers_without_audit_log.push(cx.agent.config.load().node_name.clone());
     }
-    sealing::add_own(&cx.agent, &state, &mut report);
+    let has_file = cx.agent.config.load().connect.ca_encryption_key_file.is_some();
+    pool::run_if(has_file, || sealing::add_own(&cx.agent, &state, &mut report)).await;
     if lists_all {
         report.observed_seconds = cx.agent.violations.observed_time().as_secs();
         report.violations =

@@ -14,6 +14,7 @@ use std::{
 
 use anyhow::{Context, anyhow, bail, ensure};
 use lictor_api::envoy_settings::SUPPORTED_ENVOY_VERSIONS;
+use lictor_node::tickets::TICKET_PREFIX;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 /// The first version that knows all fields of the bootstrap.
@@ -101,6 +102,9 @@ impl Envoy {
             Err(error) => return anyhow!(error).context("writing the bootstrap to a memory file"),
         };
         let mut command = Command::new(&self.program);
+        if bootstrap.contains(TICKET_PREFIX) {
+            command.env_remove("CONSUL_HTTP_TOKEN");
+        }
         command.arg("--config-path").arg(format!("/dev/fd/{}", file.as_raw_fd()));
         self.start_error(command.args(&self.arguments).exec())
     }

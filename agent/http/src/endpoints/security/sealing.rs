@@ -1,11 +1,17 @@
 //! Reports the servers' encryption keys, and the data that they do not seal.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use lictor_api::types::security::{SecurityReport, ServerProblem};
+use lictor_consensus::Keyring;
 use lictor_core::{feature_level::SEALING_LEVEL, state::State};
 use lictor_node::Agent;
 
+/// A running server may have the last copy of a key.
+const LOST_KEY_ADVICE: &str =
+    "if a key is lost, restart nothing, and follow docs/operations/encryption.md";
+
+/// Reads the key file, and blocks meanwhile.
 pub(super) fn add_own(agent: &Agent, state: &State, report: &mut SecurityReport) {
     let Some((server, authority)) = agent.server().zip(agent.authority()) else { return };
     let (name, consensus) = (agent.config.load().node_name.clone(), server.consensus());
@@ -13,9 +19,11 @@ pub(super) fn add_own(agent: &Agent, state: &State, report: &mut SecurityReport)
     let fix = if state.cluster.feature_level < SEALING_LEVEL {
         Some("upgrade all servers")
     } else if consensus.is_resealing() {
-        Some("keep the older keys, and wait; if this lasts, read that server's log")
+        Some("wait, and remove no key yet; if this lasts, read that server's log")
     } else if state.ca.as_ref().is_some_and(|it| authority.signing_key_needs_encryption(it)) {
-        Some("keep the older keys, and give the leader the same first key, for the CA's key")
+        Some(
+            "only the leader can encrypt the CA key: give it the same first key, and remove no key yet",
+        )
     } else {
         None
     };
@@ -24,7 +32,26 @@ pub(super) fn add_own(agent: &Agent, state: &State, report: &mut SecurityReport)
         fix: fix.to_owned(),
         weakens_security: false,
     }));
+    if let Some(path) = &agent.config.load().connect.ca_encryption_key_file {
+        report.server_problems.extend(check_key_file(&name, path, consensus.keyring()));
+    }
     report.encryption_keys.insert(name, keys);
+}
+
+fn check_key_file(server: &str, path: &Path, loaded: &Keyring) -> Option<ServerProblem> {
+    let id = loaded.first()?.id();
+    let reason = match Keyring::load(path) {
+        Ok(file) if file.keys().any(|it| it.id() == id) => return None,
+        Ok(_) => "lacks that key".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Some(ServerProblem {
+        problem: format!(
+            "the server {server} cannot restart without the key {id}: {path:?} {reason}"
+        ),
+        fix: format!("restore the file from another server or a backup; {LOST_KEY_ADVICE}"),
+        weakens_security: false,
+    })
 }
 
 /// A server without another's first key cannot restore its archives, or sign while it leads.
@@ -41,9 +68,10 @@ pub(super) fn compare(servers: &BTreeMap<String, Vec<String>>) -> Vec<ServerProb
         };
         Some(ServerProblem {
             problem: format!("the server {name} {problem}: {other} seals with the key {key}"),
-            fix: "give all servers one connect.ca_encryption_key_file with all keys that are in \
-                  use, and restart them"
-                .to_owned(),
+            fix: format!(
+                "give all servers one connect.ca_encryption_key_file with all keys that are in \
+                 use, and restart them; {LOST_KEY_ADVICE}"
+            ),
             weakens_security: false,
         })
     };
