@@ -7,6 +7,7 @@
 //! HCL and JSON share one parser (`document`), so both have the same semantics. In particular, a
 //! repeated key that holds blocks or lists accumulates them instead of dropping any.
 
+mod audit;
 mod consul_keys;
 mod document;
 mod services;
@@ -130,7 +131,7 @@ pub fn load_files_separately<T: DeserializeOwned + Default>(
     paths: &[PathBuf],
 ) -> Result<Vec<T>, FileError> {
     let files = read(paths, Some(Format::Hcl), None)?.into_iter();
-    files.map(|(file, format, text)| decode(&file, format, &text, |_| None, |_, _| ())).collect()
+    files.map(|(file, format, text)| decode(&file, format, &text, |_| None, |_| ())).collect()
 }
 
 /// Returns the path, format and contents of each file under `paths`, in order.
@@ -278,23 +279,12 @@ fn at(position: Position) -> String {
 
 fn decode_source(path: &Path, format: Format, text: &str) -> Result<Source, FileError> {
     let mut source: Source =
-        decode(path, format, text, consul_keys::migration_hint, defer_audit_keys)?;
+        decode(path, format, text, consul_keys::migration_hint, audit::defer_errors)?;
     source.apply_legacy_keys();
     source.services.append(&mut source.service);
     source.checks.append(&mut source.check);
     source.services.iter_mut().for_each(services::append_single_check);
     Ok(source)
-}
-
-/// COMPAT: a disabled `audit` block may have any keys. Another file can enable the block, so the
-/// keys are checked after the merge.
-fn defer_audit_keys(source: &mut Source, unknown: &mut Vec<UnknownKey>) {
-    if source.audit.enabled != Some(true) {
-        let deferred = unknown.extract_if(.., |key| {
-            key.path.split_once(['.', '[']).is_some_and(|(block, _)| same_key(block, "audit"))
-        });
-        source.audit.unknown_keys.extend(deferred.map(|key| key.path));
-    }
 }
 
 /// Returns advice for an unknown key, given the key's full path. The advice replaces the "did you
@@ -306,7 +296,7 @@ fn decode<T>(
     format: Format,
     text: &str,
     hint: UnknownKeyHint,
-    defer: fn(&mut T, &mut Vec<UnknownKey>),
+    prepare: fn(&mut Value),
 ) -> Result<T, FileError>
 where
     T: DeserializeOwned + Default,
@@ -326,12 +316,9 @@ where
     let mut json = document.to_json();
     consul_keys::remove_default_tenancy(&mut json);
     services::fill_warning_weights(&mut json);
+    prepare(&mut json);
     let mut findings = Findings::default();
-    let mut outcome = wire::from_document::<T>(json, &mut findings);
-    if let Ok(decoded) = &mut outcome {
-        defer(decoded, &mut findings.unknown);
-    }
-    match outcome {
+    match wire::from_document::<T>(json, &mut findings) {
         Ok(decoded) if findings.unknown.is_empty() => Ok(decoded),
         outcome => Err(error(explain(&document, outcome.err().as_ref(), &findings, hint))),
     }
@@ -490,22 +477,6 @@ mod tests {
             ["web", "db"]
         );
         assert_eq!(source.ports.dns, Some(53));
-    }
-
-    #[test]
-    fn unknown_audit_keys_only_warn_unless_a_file_enables_the_block() {
-        let block = r#"audit { color = 1 sink "a" { path = "x" size = 2 } }"#;
-        let build = |other: &str| {
-            let source = files(&[("a.hcl", block), ("b.hcl", other)]).unwrap();
-            crate::build::build(source, true, Vec::new())
-        };
-        for text in [
-            build("").unwrap().warnings.concat(),
-            build("audit { enabled = false }").unwrap().warnings.concat(),
-            build("audit { enabled = true }").unwrap_err().to_string(),
-        ] {
-            assert!(text.contains(".color") && text.contains(".size"), "{text}");
-        }
     }
 
     #[test]

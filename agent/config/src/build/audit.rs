@@ -23,7 +23,7 @@ pub(super) fn build(source: &Source, warnings: &mut Vec<String>) -> Result<Audit
     match sinks(source) {
         // COMPAT: a disabled block may have any keys and values.
         Err(error) if !enabled => {
-            warnings.push(error.to_string());
+            warnings.push(format!("{error}; the audit log is off"));
             Ok(Audit::default())
         }
         sinks => Ok(Audit { enabled, sinks: sinks? }),
@@ -31,10 +31,9 @@ pub(super) fn build(source: &Source, warnings: &mut Vec<String>) -> Result<Audit
 }
 
 fn sinks(source: &Source) -> Result<Vec<AuditSink>, ConfigError> {
-    let (given, unknown) = (&source.audit.sink, &source.audit.unknown_keys);
-    if !unknown.is_empty() {
-        let problem = format!("has unknown keys: correct or remove {}", unknown.join(", "));
-        return Err(ConfigError::invalid("audit", problem));
+    let (given, errors) = (&source.audit.sink, &source.audit.deferred_errors);
+    if !errors.is_empty() {
+        return Err(ConfigError::invalid("audit", format!("is invalid: {}", errors.join("; "))));
     } else if given.is_empty() {
         return Ok(vec![AuditSink { name: "stdout".to_owned(), ..<_>::default() }]);
     } else if given.len() > MAX_SINKS {

@@ -9,7 +9,7 @@ use super::keys;
 
 section! {
     /// The audit log.
-    AuditSource [unknown_keys] {
+    AuditSource [deferred_errors] {
         /// Writes the [audit log](../operations/audit.md). Set it on all servers.
         enabled: Option<bool> { default: "false", bounds: "none", reload: Restart, example: "true" },
         /// The [outputs](../operations/audit.md#sinks) by name. Each one gets all records.
