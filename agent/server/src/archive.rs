@@ -370,6 +370,8 @@ fn snapshot_error_to_archive_error(error: SnapshotError) -> ArchiveError {
 }
 
 /// Neither a write nor an import from Consul can store an entry above [`MAX_COMMAND_BYTES`].
+///
+/// Other records have no such limit. Some grow over many writes, such as a service's intentions.
 fn check_entry_sizes(state: &State, limit: u64) -> Result<(), ArchiveError> {
     let mut sizes = state.kv.list("").map(|it| (it.key.len() + it.value.len()) as u64);
     let oversized = sizes.find(|it| *it > limit);

@@ -436,9 +436,14 @@ fn reads_consul_tar_layout() {
 #[test]
 fn oversized_kv_entry_is_rejected() {
     let mut state = State::default();
-    let set = KvCommand::Set { key: "k".into(), flags: 0, value: "value".into() };
+    let set =
+        KvCommand::Set { key: "k".into(), flags: 0, value: vec![0; MAX_COMMAND_BYTES].into() };
     fsm::apply(&mut state, 1, Command::Kv(set), &mut <_>::default());
-    check_entry_sizes(&state, 6).unwrap();
-    let error = check_entry_sizes(&state, 5).unwrap_err().to_string();
-    assert_eq!(error, "a KV entry has 6 bytes; at most 5 are accepted");
+    let bytes = MAX_COMMAND_BYTES as u64 + 1;
+    check_entry_sizes(&state, bytes).unwrap();
+    let archive = pack(&state, &<_>::default(), 1, Vec::new(), 1, Vec::new()).unwrap();
+    assert_eq!(
+        unpack(&archive[..]).unwrap_err().to_string(),
+        format!("a KV entry has {bytes} bytes; at most {MAX_COMMAND_BYTES} are accepted")
+    );
 }

@@ -67,6 +67,38 @@ async fn restore_preserves_higher_indexes() {
 }
 
 #[tokio::test]
+async fn restore_warns_about_an_undecryptable_ca_key() {
+    const LEAF: &str = "/v1/agent/connect/ca/leaf/web";
+    let dir = tempfile::tempdir().unwrap();
+    let start = async |key: Option<&str>| {
+        let path = key.map(|key| {
+            let path = dir.path().join("key");
+            std::fs::write(&path, format!("{}A=", key.repeat(42))).unwrap();
+            path
+        });
+        TestAgent::start_with(|config| config.connect.ca_encryption_key_file = path).await
+    };
+    let source = start(Some("A")).await;
+    assert_eq!(source.get(LEAF).await.status, 200);
+    // Like an archive from before sealing, this one has only its CA key encrypted.
+    let state = source.running.agent().store.snapshot();
+    let saved = archive::pack(&state, &<_>::default(), 1, Vec::new(), 1, Vec::new()).unwrap();
+    let restored = source.send("PUT /v1/snapshot", saved.clone()).await;
+    assert_eq!((restored.status, restored.text()), (200, ""));
+    source.stop().await;
+    for (key, advice) in
+        [(None, "set connect.ca_encryption_key_file"), (Some("B"), "add it as another line")]
+    {
+        let agent = start(key).await;
+        let restored = agent.send("PUT /v1/snapshot", saved.clone()).await;
+        let text = restored.text();
+        assert_eq!(restored.status, 200, "{text}");
+        assert!(text.contains("no certificate can be signed") && text.contains(advice), "{text}");
+        agent.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn invalid_archive_changes_nothing() {
     let agent = TestAgent::start().await;
     agent.send("PUT /v1/kv/a", "one").await;
