@@ -6,6 +6,7 @@
 //! Level 9 is commit b9858f4e, and level 16 is commit 127823c5. `upgrade.sh` builds these versions
 //! and runs these tests.
 
+mod level_16_sealing;
 mod level_9_secondary;
 
 use std::{
