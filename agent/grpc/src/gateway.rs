@@ -1,6 +1,7 @@
 //! The checks and certificate names that apply only to gateways.
 
 use lictor_api::{
+    ServiceName,
     contract::CONSUL_SERVICE,
     mesh::v1::WatchRequest,
     types::{
@@ -17,13 +18,40 @@ use lictor_core::{
 use lictor_mesh::gateway_names::mesh_certificate_names;
 use lictor_node::Agent;
 use lictor_server::ca::gateway_names::reserved_names;
-use tonic::Status;
+use tonic::{Status, metadata::MetadataMap};
 
 use super::{
     identity::{self, Requester},
     registration::PodRegistrations,
     subject::Target,
 };
+
+/// Metadata that limits a `Sign` call to the named terminating gateway and its linked services.
+/// Only a server knows the links. The key can only restrict, so it needs no proof.
+pub(super) const SIGNING_GATEWAY_KEY: &str = "x-lictor-signing-gateway";
+
+/// Applies [`SIGNING_GATEWAY_KEY`]. Returns whether it allows `service` only through a link.
+///
+/// # Errors
+/// PERMISSION_DENIED if the gateway does not link `service`.
+pub(super) fn check_signing_gateway(
+    state: &State,
+    metadata: &MetadataMap,
+    service: &str,
+) -> Result<bool, Status> {
+    let Some(name) = metadata.get(SIGNING_GATEWAY_KEY) else { return Ok(false) };
+    let name = String::from_utf8_lossy(name.as_bytes());
+    if name == service {
+        return Ok(false);
+    }
+    let gateway = ServiceName::from(&*name);
+    match state.catalog.link(service) {
+        Some(link) if link.name == *service && link.linked_by.contains(&fold(&gateway)) => Ok(true),
+        _ => Err(Status::permission_denied(format!(
+            "the ticket is for the gateway {name:?}, which does not link {service:?}"
+        ))),
+    }
+}
 
 /// Returns the registration of `target` if it is a gateway.
 pub(super) fn find(target: &Target) -> Option<&NodeService> {

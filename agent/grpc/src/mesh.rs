@@ -64,9 +64,11 @@ impl Mesh {
         Box::pin(async move {
             check_request_limits(&self.agent, false)?;
             let requester = self.admission.identify(&request).await?;
-            let request = request.into_inner();
+            let (metadata, _, request) = request.into_parts();
             let AuthorizedService { name: service, is_linked } =
                 identity::authorized_service(&self.agent, &requester, &request.service).await?;
+            let is_limited_to_link =
+                gateway::check_signing_gateway(&self.agent.store.snapshot(), &metadata, &service)?;
             let authority = self.agent.authority().ok_or_else(not_a_server)?;
             let pod = requester.pod().and_then(|pod| PodId::of_uid(&pod.uid));
             let names = match request.includes_gateway_names {
@@ -80,7 +82,7 @@ impl Mesh {
                 pod,
                 token: token.as_deref(),
                 names: &names,
-                is_server_only: is_linked,
+                is_server_only: is_linked || is_limited_to_link,
             };
             let signed = authority.sign_grant(&request.csr_der, grant, priority);
             let signed = signed.await.map_err(status)?;

@@ -34,7 +34,7 @@ use tonic::{
     metadata::{MetadataMap, MetadataValue},
 };
 
-use super::{ResponseFuture, ResponseStream, recordings::Recordings};
+use super::{ResponseFuture, ResponseStream, gateway::SIGNING_GATEWAY_KEY, recordings::Recordings};
 
 #[derive(Clone)]
 pub(super) struct Relay {
@@ -63,7 +63,7 @@ impl Relay {
         Ok(MeshClient::new(self.connect().await?).max_decoding_message_size(MAX_REQUEST_BYTES))
     }
 
-    /// Builds the request to forward, with only the caller's credentials and [`PLAINTEXT_HEADER`].
+    /// Builds the request to forward, with only the caller's credentials and their restrictions.
     ///
     /// Without credentials, this agent's default token is added. The server's default token applies
     /// only to the server's local clients.
@@ -84,6 +84,9 @@ impl Relay {
         }
         if metadata.contains_key(PLAINTEXT_HEADER) {
             credentials.insert(PLAINTEXT_HEADER, MetadataValue::from_static("1"));
+        }
+        if let Some(gateway) = metadata.get(SIGNING_GATEWAY_KEY) {
+            credentials.insert(SIGNING_GATEWAY_KEY, gateway.clone());
         }
         let mut request = Request::new(message);
         *request.metadata_mut() = credentials;

@@ -113,6 +113,17 @@ impl TestAgent {
         local.register_service(definition, registration::Source::Http, false).unwrap();
     }
 
+    /// Returns the ticket of a bootstrap file for a registered proxy.
+    async fn issue_ticket(&self, token: &str, proxy_id: &str) -> String {
+        use lictor_api::client::{Client, Config, Token};
+        let (address, token) = (self.http_address.to_string(), Token::Acl(token.to_owned()));
+        let client = Client::new(Config { address, token, ..Config::default() }).unwrap();
+        let path = format!("/v1/agent/service/{proxy_id}");
+        let response = Box::pin(client.get(&path, &[("proxy-ticket", "any")])).await.unwrap();
+        let issued = response.success().unwrap().document().unwrap();
+        issued["Ticket"].as_str().unwrap().to_owned()
+    }
+
     /// Registers `web` with a healthy sidecar on port 21000 and an upstream to `db` on port 5000.
     fn register_web(&self) {
         self.register(
@@ -169,6 +180,12 @@ impl TestAgent {
         };
         Ok(self.client.clone().watch(request).await?.into_inner())
     }
+}
+
+fn with_token<T>(token: &str, message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert(lictor_api::mesh::ACL_TOKEN, token.parse().unwrap());
+    request
 }
 
 fn sign_request(service: &str, csr_der: Vec<u8>) -> SignRequest {

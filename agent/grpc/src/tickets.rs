@@ -17,6 +17,7 @@ use lictor_api::{
         v1::{KeepRequest, ReportRequest, SignRequest, WatchRequest, watch_request::Subject},
     },
     traffic::v1::Reporter,
+    types::catalog::ServiceKind,
 };
 use lictor_http::server::MAX_XDS_REQUEST_BYTES;
 use lictor_node::{
@@ -31,6 +32,7 @@ use tonic::{Status, body::Body, codegen::Service, metadata::MetadataMap, server:
 use crate::{
     MAX_CONFIGURATION_BYTES,
     framing::{Handler, HandlerService, HttpFuture, message_frame, request_messages},
+    gateway::SIGNING_GATEWAY_KEY,
     xds::{DELTA_PATH, NODE_KEY},
 };
 
@@ -119,6 +121,10 @@ async fn exchange(
     // Another node can have a proxy with the same ID.
     head.headers.remove(NODE_KEY);
     head.headers.insert(ACL_TOKEN, HeaderValue::from_str(&ticket.token).map_err(|_| invalid())?);
+    if ticket.kind == ServiceKind::TerminatingGateway {
+        let gateway = HeaderValue::from_str(&ticket.service).map_err(|_| invalid())?;
+        head.headers.insert(SIGNING_GATEWAY_KEY, gateway);
+    }
     Ok(http::Request::from_parts(head, body))
 }
 
@@ -136,11 +142,21 @@ fn covers(ticket: &Ticket, path: &str, message: &[u8]) -> bool {
         "/lictor.mesh.v1.Recovery/Keep" => {
             KeepRequest::decode(message).is_ok_and(|it| it.watch.is_some_and(is_own))
         }
-        "/lictor.mesh.v1.Mesh/Sign" => SignRequest::decode(message)
-            .is_ok_and(|it| it.service == ticket.service && !it.includes_gateway_names),
+        "/lictor.mesh.v1.Mesh/Sign" => {
+            SignRequest::decode(message).is_ok_and(|it| covers_certificate(ticket, &it))
+        }
         "/lictor.mesh.v1.Mesh/Report" => ReportRequest::decode(message)
             .is_ok_and(|it| it.proxy_id == ticket.proxy_id && it.node.is_empty()),
         _ => false,
+    }
+}
+
+fn covers_certificate(ticket: &Ticket, request: &SignRequest) -> bool {
+    match ticket.kind {
+        ServiceKind::IngressGateway => request.service == ticket.service,
+        // A server checks the name against the links, because of `SIGNING_GATEWAY_KEY`.
+        ServiceKind::TerminatingGateway => !request.includes_gateway_names,
+        _ => request.service == ticket.service && !request.includes_gateway_names,
     }
 }
 

@@ -212,8 +212,8 @@ errors! {
     UnknownAgentToken(String) = NOT_FOUND("Token {0:?} is unknown");
     /// The key for tickets cannot be read or written.
     Ticket(String) = INTERNAL_SERVER_ERROR("failed to issue a ticket: {0}");
-    /// The request for a ticket has no token, or its service is not a sidecar.
-    TicketRequest = BAD_REQUEST("a ticket needs an ACL token and the ID of a sidecar");
+    /// The request for a ticket has no token, or its service is not a proxy.
+    TicketRequest = BAD_REQUEST("a ticket needs an ACL token and the ID of a sidecar or gateway");
     /// An agent token could not be persisted.
     AgentToken(#[from] PersistError) = INTERNAL_SERVER_ERROR(fmt = wrapped::fmt_agent_token_error);
 

@@ -7,16 +7,21 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
+use arc_swap::ArcSwapOption;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use lictor_api::types::catalog::ServiceKind;
 use lictor_runtime::files::write_atomically;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::Instant};
 
 pub const TICKET_PREFIX: &str = "lictor-ticket-v1.";
 const KEY_FILE: &str = "proxy-ticket.key";
+/// How long a rejection is reported. A running proxy retries sooner.
+const REJECTION_LIFETIME: Duration = Duration::from_secs(120);
 
 type Key = [u8; 32];
 
@@ -24,7 +29,10 @@ type Key = [u8; 32];
 pub struct Ticket {
     pub token: String,
     pub proxy_id: String,
+    /// The service of a sidecar, or the name of a gateway.
     pub service: String,
+    #[serde(default)]
+    pub kind: ServiceKind,
     /// Whether the ticket is valid for the calls of `lictor-sidecar`, besides xDS.
     pub allows_sidecar: bool,
 }
@@ -34,11 +42,13 @@ pub struct Ticket {
 pub struct Tickets {
     file: Option<PathBuf>,
     key: Arc<Mutex<Option<Key>>>,
+    /// INVARIANT: it holds nothing from the caller, because that caller is not authenticated.
+    last_rejection: ArcSwapOption<(Instant, String)>,
 }
 
 impl Tickets {
     pub fn new(data_dir: Option<&Path>) -> Self {
-        Self { file: data_dir.map(|it| it.join(KEY_FILE)), key: Arc::default() }
+        Self { file: data_dir.map(|it| it.join(KEY_FILE)), ..Self::default() }
     }
 
     pub async fn issue(&self, ticket: &Ticket) -> io::Result<String> {
@@ -52,7 +62,21 @@ impl Tickets {
 
     /// Returns `None` unless this agent issued `ticket`.
     pub async fn open(&self, ticket: &[u8]) -> io::Result<Option<Ticket>> {
-        Ok(decrypt(&self.cipher().await?, ticket))
+        let opened = self.cipher().await.map(|cipher| decrypt(&cipher, ticket));
+        let cause = match &opened {
+            Ok(Some(_)) => return opened,
+            Ok(None) => format!("it is damaged or from another agent, or {KEY_FILE} was lost"),
+            Err(error) => error.to_string(),
+        };
+        self.last_rejection.store(Some(Arc::new((Instant::now(), cause))));
+        opened
+    }
+
+    /// Returns the cause if [`Self::open`] has recently failed.
+    pub fn recent_rejection(&self) -> Option<String> {
+        let last = self.last_rejection.load_full()?;
+        let (time, cause) = &*last;
+        (time.elapsed() < REJECTION_LIFETIME).then(|| cause.clone())
     }
 
     async fn cipher(&self) -> io::Result<RandomizedNonceKey> {
@@ -108,5 +132,20 @@ mod tests {
         assert!(Tickets::default().open(&text).await.unwrap().is_none());
         fs::write(dir.path().join(KEY_FILE), "short").unwrap();
         assert!(start().issue(&ticket).await.unwrap_err().to_string().contains(KEY_FILE));
+        let damaged = start();
+        assert!(damaged.open(&text).await.is_err());
+        assert!(damaged.recent_rejection().unwrap().contains("the key is damaged"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rejection_is_reported_until_it_expires() {
+        let (own, other) = (Tickets::default(), Tickets::default());
+        let text = own.issue(&Ticket::default()).await.unwrap().into_bytes();
+        assert!(own.open(&text).await.unwrap().is_some());
+        assert_eq!(own.recent_rejection(), None);
+        assert!(other.open(&text).await.unwrap().is_none());
+        assert!(other.recent_rejection().unwrap().contains(KEY_FILE));
+        tokio::time::advance(REJECTION_LIFETIME).await;
+        assert_eq!(other.recent_rejection(), None);
     }
 }

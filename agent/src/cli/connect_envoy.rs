@@ -122,7 +122,7 @@ configuration from the agent's gRPC port. Hot restart is off unless Envoy's argu
 
 -bootstrap prints the file for Envoy or lictor-sidecar. Nomad uses this before it starts a sidecar.
 The file contains the ACL token, and so does Envoy's admin API. Keep both private. Under the
-strict profile, a ticket for this sidecar replaces the token, except with -no-central-config.
+strict profile, a ticket for this sidecar or gateway replaces the token.
 
 Gateways do not run on Envoy. Without -bootstrap, -gateway runs lictor's proxy, like
 'lictor connect proxy'.
@@ -312,9 +312,10 @@ impl EnvoyCommand {
     /// Returns the bootstrap document, which includes the token or a ticket.
     async fn build(&self) -> anyhow::Result<Value> {
         let (api, client) = (self.agent.config()?, self.agent.client()?);
+        let mut token = api.token.read()?.filter(|token| !token.is_empty()).map(Secret::new);
         let target = match self.gateway_flags.kind() {
             Some(kind) => Box::pin(self.gateway_target(kind, &client)).await?,
-            None => Box::pin(self.sidecar_target(&client)).await?,
+            None => Box::pin(self.sidecar_target(&client, token.is_some())).await?,
         };
         self.log_step(&format!("proxy {:?} serves {:?}", target.id, target.service));
         let address = match non_empty_flag(&self.grpc_addr) {
@@ -322,8 +323,12 @@ impl EnvoyCommand {
             None => lookup::grpc_address(&client, &api).await?,
         };
         let (agent, tls) = self.agent(&address, &api)?;
-        let mut token = api.token.read()?.filter(|token| !token.is_empty()).map(Secret::new);
-        if token.is_some() && target.sidecar.as_ref().is_some_and(|it| it.needs_ticket) {
+        let needs_ticket = match &target.sidecar {
+            Some(sidecar) => sidecar.needs_ticket,
+            None if token.is_none() => false,
+            None => Box::pin(lookup::rules(&client, &target.id)).await?.needs_ticket,
+        };
+        if token.is_some() && needs_ticket {
             token = Some(Box::pin(lookup::ticket(&client, &target.id, self.bootstrap)).await?);
         }
         self.log_step(&format!(
@@ -352,7 +357,7 @@ impl EnvoyCommand {
         Ok(document)
     }
 
-    async fn sidecar_target(&self, client: &Client) -> anyhow::Result<Target> {
+    async fn sidecar_target(&self, client: &Client, has_token: bool) -> anyhow::Result<Target> {
         let id = match (non_empty_flag(&self.proxy_id), non_empty_flag(&self.sidecar_for)) {
             (Some(id), _) => id.to_owned(),
             (None, Some(service)) => find_sidecar_id(client, service).await?,
@@ -361,7 +366,15 @@ impl EnvoyCommand {
             }
         };
         if self.no_central_config {
-            let (service, sidecar) = (id.clone(), Some(Sidecar::default()));
+            let mut sidecar = Sidecar::default();
+            match Box::pin(lookup::rules(client, &id)).await {
+                Ok(rules) => sidecar.add_rules(&rules),
+                Err(error) if has_token => return Err(error),
+                // The bootstrap has no secret, and no static resources from a `Config`.
+                Err(error) => warn(format!("{error:#}")),
+            }
+            sidecar.admin_socket = self.admin_socket(&sidecar);
+            let (service, sidecar) = (id.clone(), Some(sidecar));
             return Ok(Target { id, service, health_listener: None, sidecar });
         }
         self.log_step(&format!("looking up proxy {id:?} and proxy-defaults"));

@@ -116,7 +116,7 @@ impl ProxyProblem {
                 Unknown,
                 "does not respond to the servers, so it may follow old intentions and routes",
                 "check that it runs a current version, that its token is valid, and that its agent \
-                 is connected; its log has the cause",
+                 is connected; its log, or lictor doctor on its node, has the cause",
             ),
             Code::ConfigNotApplied => (
                 Unknown,

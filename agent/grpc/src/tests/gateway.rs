@@ -323,3 +323,65 @@ async fn strict_profile_sends_no_inline_key_over_plaintext() {
     drop((stream, local, relay));
     agent.stop().await;
 }
+
+/// The agent has no ACLs, so only the ticket limits the calls.
+#[tokio::test]
+async fn ticket_allows_only_the_stream_and_certificates_of_its_gateway() {
+    let agent = TestAgent::start().await;
+    for (gateway, service) in [("edge", "db"), ("other", "mail")] {
+        let destination = json!({"Addresses": [format!("{service}.test")], "Port": 5432});
+        let defaults =
+            json!({"Kind": "service-defaults", "Name": service, "Destination": destination});
+        agent.store_entry(defaults).await;
+        let links = json!([{"Name": service}]);
+        let entry = json!({"Kind": "terminating-gateway", "Name": gateway, "Services": links});
+        agent.store_entry(entry).await;
+    }
+    let mut client = agent.client.clone();
+    for kind in ["api-gateway", "ingress-gateway", "mesh-gateway", "terminating-gateway"] {
+        let registration = json!({"Kind": kind, "ID": "gateway", "Name": "edge", "Port": 8443});
+        agent.register(&registration.to_string());
+        let ticket = agent.issue_ticket("edge-token", "gateway").await;
+        let mut stream = client.watch(watch_request("", &ticket)).await.unwrap().into_inner();
+        assert!(next_message(&mut stream).await.gateway.is_some(), "{kind}");
+        let denied = client.watch(watch_request("other", &ticket)).await.unwrap_err();
+        assert_eq!(denied.code(), Code::PermissionDenied, "{kind}");
+        for (service, includes_gateway_names, is_allowed) in [
+            ("edge", false, true),
+            ("edge", true, kind == "ingress-gateway"),
+            ("db", false, kind == "terminating-gateway"),
+            ("db", true, false),
+            ("DB", false, false),
+            ("mail", false, false),
+            ("web", false, false),
+        ] {
+            let csr = CertificateParams::default().serialize_request(&KeyPair::generate().unwrap());
+            let sign = sign_request(service, csr.unwrap().der().to_vec());
+            let sign = with_token(&ticket, SignRequest { includes_gateway_names, ..sign });
+            let signed = client.sign(sign).await.map_err(|status| status.code());
+            let can_call = signed.map(|it| has_client_usage(&it.get_ref().chain_der[0]));
+            let expected =
+                if is_allowed { Ok(service == "edge") } else { Err(Code::PermissionDenied) };
+            assert_eq!(can_call, expected, "{kind} for {service}");
+        }
+    }
+    drop(client);
+    agent.stop().await;
+}
+
+fn has_client_usage(der: &[u8]) -> bool {
+    let (_, leaf) = x509_parser::parse_x509_certificate(der).unwrap();
+    leaf.extended_key_usage().unwrap().is_some_and(|it| it.value.client_auth)
+}
+
+#[tokio::test]
+async fn relay_forwards_the_gateway_of_a_ticket() {
+    let (agent, key) = (TestAgent::start().await, crate::gateway::SIGNING_GATEWAY_KEY);
+    let relay = crate::relay::Relay::new(agent.running.agent().clone(), CancellationToken::new());
+    let mut request = with_token("edge-token", SignRequest::default());
+    request.metadata_mut().insert(key, "edge".parse().unwrap());
+    let forwarded = relay.prepare_forwarded_request(request);
+    assert_eq!(forwarded.metadata().get(key).unwrap().as_bytes(), b"edge");
+    drop(relay);
+    agent.stop().await;
+}

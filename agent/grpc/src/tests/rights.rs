@@ -1,8 +1,13 @@
 //! Tests that a stream ends when its token loses permission, and starts only on a server with a
-//! leader. Also tests the permissions that a status report needs.
+//! leader. Also tests the permissions that a status report needs, and the scope of a ticket.
 
 use lictor_api::{
-    mesh::ACL_TOKEN,
+    client::{Client, Config},
+    mesh::{
+        ACL_TOKEN,
+        v1::{KeepRequest, recovery_client::RecoveryClient},
+    },
+    traffic::v1::{Reporter, TrafficReport, traffic_client::TrafficClient},
     types::{
         acl::{Link, Policy, ServiceIdentity, Token},
         prepared_query::{PreparedQuery, ServiceQuery},
@@ -16,9 +21,11 @@ use lictor_core::{
     state::acl::StoredToken,
 };
 use lictor_http::Peer;
+use lictor_testing::tls::{Ca, DAY};
 use tonic::{Request, metadata::MetadataMap};
 
 use super::*;
+use crate::auto_encrypt::tests::agents::disable_listeners_and_disk;
 
 pub(super) async fn start_agent_with_acls() -> TestAgent {
     TestAgent::start_with(|config| {
@@ -300,5 +307,92 @@ async fn report_requires_token_for_destination_of_registered_proxy() {
         let is_stored = server.sidecar_report("other", "db-proxy").is_some();
         assert_eq!((code, is_stored), (expected, expected == Code::Ok), "{secret} for {service}");
     }
+    agent.stop().await;
+}
+
+const SECOND_WEB: &str = r#"{"ID":"b","Name":"web","Port":8081,
+    "Connect":{"SidecarService":{"Port":21001,"Check":{"TTL":"1h"}}}}"#;
+
+fn status_code<T>(result: Result<T, Status>) -> Code {
+    result.map_or_else(|status| status.code(), |_| Code::Ok)
+}
+
+#[tokio::test]
+async fn ticket_allows_only_the_reports_of_its_proxy() {
+    let agent = start_strict_agent().await;
+    agent.register_web();
+    agent.register(SECOND_WEB);
+    agent.store_service_token("web-token", "web", false).await;
+    let own = "web-sidecar-proxy";
+    let ticket = agent.issue_ticket("web-token", own).await;
+    for (token, proxy_id, node, expected) in [
+        (&*ticket, own, "", Code::Ok),
+        (&*ticket, "b-sidecar-proxy", "", Code::PermissionDenied),
+        (&*ticket, own, "other", Code::PermissionDenied),
+        (&ticket[..60], own, "", Code::Unauthenticated),
+    ] {
+        let [proxy_id, service, node] = [proxy_id, "web", node].map(str::to_owned);
+        let reporter = Reporter { proxy_id, service, node, ..Reporter::default() };
+        let mut reports = with_token(token, futures_util::stream::empty::<TrafficReport>());
+        reporter.write_to(reports.metadata_mut());
+        let mut traffic = TrafficClient::new(agent.channel.clone());
+        assert_eq!(status_code(traffic.report(reports).await), expected, "{reporter:?}");
+        let Reporter { proxy_id, service, node, .. } = reporter;
+        let report = ReportRequest { proxy_id, service, node, ..ReportRequest::default() };
+        let response = agent.client.clone().report(with_token(token, report)).await;
+        assert_eq!(status_code(response), expected);
+    }
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn ticket_allows_only_the_saved_state_of_its_proxy() {
+    let ca = Ca::new();
+    ca.issue("client", &["client.dc1.consul"], std::time::SystemTime::now() + DAY);
+    let agent = TestAgent::start_with(|config| {
+        *config = ca.config("client", false, disable_listeners_and_disk);
+    })
+    .await;
+    agent.register_web();
+    agent.register(SECOND_WEB);
+    let own = "web-sidecar-proxy";
+    let ticket = agent.issue_ticket("web-token", own).await;
+    let mut client = RecoveryClient::new(agent.channel.clone());
+    for (token, id, expected) in [
+        // These calls reach the service, which has recorded no stream.
+        (&*ticket, own, [Code::NotFound, Code::Unavailable]),
+        (&*ticket, "b-sidecar-proxy", [Code::PermissionDenied; 2]),
+        (&ticket[..60], own, [Code::Unauthenticated; 2]),
+    ] {
+        let subject = Some(Subject::ProxyId(id.to_owned()));
+        let watch = WatchRequest { subject, ..WatchRequest::default() };
+        let loaded = status_code(client.load(with_token(token, watch.clone())).await);
+        let keep = KeepRequest { watch: Some(watch), certificates: Vec::new() };
+        let kept = status_code(client.keep(with_token(token, keep)).await);
+        assert_eq!([loaded, kept], expected, "{id}");
+    }
+    drop(client);
+    agent.stop().await;
+}
+
+#[tokio::test]
+async fn rejected_ticket_causes_one_warning_and_no_proxy_report() {
+    let agent = TestAgent::start().await;
+    agent.register_web();
+    let own = "web-sidecar-proxy";
+    let ticket = agent.issue_ticket("web-token", own).await;
+    let address = agent.http_address.to_string();
+    let http = Client::new(Config { address, ..Config::default() }).unwrap();
+    for (token, expected) in [(&*ticket, 0), (&ticket[..60], 1), (&ticket[..61], 1)] {
+        let subject = Some(Subject::ProxyId(own.to_owned()));
+        let watch = WatchRequest { protocol_version: PROTOCOL_VERSION, subject, ..<_>::default() };
+        drop(agent.client.clone().watch(with_token(token, watch)).await);
+        let response = Box::pin(http.get("/v1/agent/self", &[("diagnosis", "")])).await;
+        let warnings = response.unwrap().document().unwrap()["Diagnosis"]["OpenDoors"].to_string();
+        assert_eq!(warnings.matches("proxy-ticket.key").count(), expected, "{warnings}");
+    }
+    let server = agent.running.agent().server().unwrap();
+    assert!(server.sidecar_report("agent-one", own).is_none());
+    drop(http);
     agent.stop().await;
 }

@@ -107,11 +107,6 @@ async fn stream_gets_only_the_key_of_a_service_that_its_token_may_write() {
 
 #[tokio::test]
 async fn each_proxy_has_its_own_ticket_and_key() {
-    fn with_token<T>(token: &str, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        request.metadata_mut().insert(ACL_TOKEN, token.parse().unwrap());
-        request
-    }
     let agent = super::rights::start_strict_agent().await;
     agent.register_web();
     agent.register(r#"{"ID":"b","Name":"web","Port":8081,"Connect":{"SidecarService":{"Port":21001,"Check":{"TTL":"1h"}}}}"#);
@@ -120,7 +115,7 @@ async fn each_proxy_has_its_own_ticket_and_key() {
     let secrets = |id: &str| Subscription::new(id, Kind::Secret, &["certificate"]);
     for allows_sidecar in [false, true] {
         let [token, proxy_id, service] = ["web-token", own, "web"].map(str::to_owned);
-        let ticket = Ticket { token, proxy_id, service, allows_sidecar };
+        let ticket = Ticket { token, proxy_id, service, allows_sidecar, ..Ticket::default() };
         let ticket = agent.running.agent().tickets.issue(&ticket).await.unwrap();
         let mut keys = Vec::new();
         for (token, id) in [(&*ticket, own), ("web-token", other)] {

@@ -101,12 +101,17 @@ impl Envoy {
             Ok(file) => file,
             Err(error) => return anyhow!(error).context("writing the bootstrap to a memory file"),
         };
+        self.start_error(self.command(bootstrap, &file).exec())
+    }
+
+    fn command(&self, bootstrap: &str, file: &File) -> Command {
         let mut command = Command::new(&self.program);
         if bootstrap.contains(TICKET_PREFIX) {
             command.env_remove("CONSUL_HTTP_TOKEN");
         }
         command.arg("--config-path").arg(format!("/dev/fd/{}", file.as_raw_fd()));
-        self.start_error(command.args(&self.arguments).exec())
+        command.args(&self.arguments);
+        command
     }
 
     fn start_error(&self, error: io::Error) -> anyhow::Error {
@@ -181,6 +186,18 @@ mod tests {
             "--use-dynamic-base-id",
         ] {
             assert_eq!(arguments(given), given);
+        }
+    }
+
+    #[test]
+    fn ticket_removes_the_token_from_the_environment() {
+        let file = tempfile::tempfile().unwrap();
+        for (credential, is_removed) in [(TICKET_PREFIX, true), ("secret", false)] {
+            let bootstrap = format!(r#"{{"value": "{credential}abc"}}"#);
+            let command = envoy("envoy", "").unwrap().command(&bootstrap, &file);
+            let mut changes = command.get_envs();
+            let found = changes.any(|(name, value)| name == "CONSUL_HTTP_TOKEN" && value.is_none());
+            assert_eq!(found, is_removed, "{credential}");
         }
     }
 

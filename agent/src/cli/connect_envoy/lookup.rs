@@ -91,6 +91,18 @@ pub(super) async fn known_rules(client: &Client, id: &str) -> anyhow::Result<Def
     Ok(Defaults::new(&rules, true))
 }
 
+/// Reads the rules for a bootstrap that does not use `proxy-defaults`.
+pub(super) async fn rules(client: &Client, id: &str) -> anyhow::Result<Defaults> {
+    let current = tokio::time::timeout(SERVER_WAIT, Box::pin(current_defaults(client))).await;
+    if let Ok(Ok(entry)) = current {
+        return Ok(Defaults::new(&entry, false));
+    }
+    let client = client.clone().with_timeout(SERVER_TIMEOUT);
+    Box::pin(known_rules(&client, id)).await.context(
+        "failed to read the security rule envoy-token from the agent; check -http-addr and the token",
+    )
+}
+
 pub(super) async fn defaults(client: &Client) -> anyhow::Result<Defaults> {
     let mut current = Box::pin(current_defaults(client));
     let early = tokio::time::timeout(SERVER_WAIT, &mut current).await;

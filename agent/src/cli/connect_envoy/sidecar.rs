@@ -21,7 +21,7 @@ use crate::cli::connect_proxy::non_empty_flag;
 
 const TEMPLATE_KEY: &str = "envoy_bootstrap_json_tpl";
 
-/// A sidecar's registration. It is empty with `-no-central-config`.
+/// A sidecar's registration. It has only the rules with `-no-central-config`.
 #[derive(Default)]
 pub(super) struct Sidecar {
     pub(super) datacenter: String,

@@ -1,11 +1,16 @@
 use lictor_api::error::chain;
 use lictor_cli::go_flags::parse;
 use serde_json::json;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpListener,
+};
 
 use super::*;
 
 fn command(flags: &str) -> EnvoyCommand {
-    let words = format!("-bootstrap -no-central-config -proxy-id web-proxy {flags}");
+    let agent = if flags.contains("-http-addr") { "" } else { "-http-addr unix:///nonexistent/s" };
+    let words = format!("-bootstrap -no-central-config -proxy-id web-proxy {agent} {flags}");
     parse(&words.split_whitespace().collect::<Vec<_>>()).unwrap()
 }
 
@@ -15,6 +20,35 @@ async fn build(flags: &str) -> Result<Bootstrap, String> {
     subcommand.check_flags().map_err(|error| chain(error.as_ref()))?;
     let document = subcommand.build().await.map_err(|error| chain(error.as_ref()))?;
     Ok(Bootstrap::from_json(document.to_string().as_bytes()).unwrap())
+}
+
+/// Builds a bootstrap with a mock agent. The first route that occurs in a request selects the
+/// response, and other requests fail.
+async fn build_with_agent(flags: &str, routes: &[(&str, Value)]) -> Result<Bootstrap, String> {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let flags = format!("-http-addr {} {flags}", listener.local_addr().unwrap());
+    let serve = async {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut head = String::new();
+            while let Ok(byte) = stream.read_u8().await {
+                head.push(byte.into());
+                if head.ends_with("\r\n\r\n") {
+                    break;
+                }
+            }
+            let (status, body) = match routes.iter().find(|(route, _)| head.contains(*route)) {
+                Some((_, body)) => ("200 OK", body.to_string()),
+                None => ("500 Internal Server Error", String::new()),
+            };
+            let headers = format!("connection: close\r\ncontent-length: {}", body.len());
+            let response = format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}");
+            drop(stream.write_all(response.as_bytes()).await);
+        }
+    };
+    tokio::select! {
+        built = Box::pin(build(&flags)) => built,
+        () = serve => panic!("the mock agent has stopped"),
+    }
 }
 
 /// Renders the bootstrap of the service `web` with the given `Config`.
@@ -102,6 +136,38 @@ async fn strict_profile_gets_a_private_admin_socket() {
     assert_eq!(Bootstrap::from_json(document.to_string().as_bytes()).unwrap().admin, None);
 }
 
+#[tokio::test]
+async fn strict_profile_replaces_the_token_without_central_config() {
+    let config = json!({ "envoy_extra_static_clusters_json": "{}" });
+    let rules = json!({ "NeedsTicket": true, "IsBootstrapRestricted": true, "Config": config });
+    // The second route has the rules that the agent knows while the servers are down.
+    for route in ["proxy-defaults", "web-proxy?envoy-bootstrap"] {
+        let ticket = ("web-proxy?proxy-ticket=any", json!({ "Ticket": "ticket" }));
+        let routes = [(route, rules.clone()), ticket];
+        for kind in ["", "-gateway ingress", "-gateway terminating"] {
+            let flags = format!("-grpc-addr unix://s -token secret {kind}");
+            let bootstrap = build_with_agent(&flags, &routes).await.unwrap();
+            assert_eq!(bootstrap.token, Some("ticket".into()), "{route} {kind}");
+            assert_eq!(bootstrap.admin.is_none(), kind.is_empty(), "{route} {kind}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn token_is_written_only_if_the_rule_is_known_to_be_off() {
+    let rules = |needs_ticket: bool| [("proxy-defaults", json!({ "NeedsTicket": needs_ticket }))];
+    for kind in ["", "-gateway api"] {
+        let flags = format!("-grpc-addr unix://s -token secret {kind}");
+        let bootstrap = build_with_agent(&flags, &rules(false)).await.unwrap();
+        assert_eq!(bootstrap.token, Some("secret".into()));
+        assert_eq!(bootstrap.admin, "127.0.0.1:19000".parse().ok());
+        let message = build_with_agent(&flags, &rules(true)).await.unwrap_err();
+        assert!(message.contains("requesting a ticket"), "{message}");
+        let message = build(&flags).await.unwrap_err();
+        assert!(message.contains("envoy-token"), "{message}");
+    }
+}
+
 #[test]
 fn key_directory_is_rejected_where_it_has_no_effect() {
     let check = |flags: &str| command(&format!("-key-directory /keys {flags}")).check_flags();
@@ -169,9 +235,9 @@ fn warns_about_flags_without_effect() {
 
 #[tokio::test]
 async fn keeps_relative_socket_path_and_token() {
-    let flags = "-grpc-addr unix://alloc/tmp/consul_grpc.sock -http-addr 127.0.0.1:8500 \
+    let flags = "-grpc-addr unix://alloc/tmp/consul_grpc.sock \
                  -admin-bind 127.0.0.2:19001 -address 127.0.0.1:19101 -token secret -namespace default";
-    let bootstrap = build(flags).await.unwrap();
+    let bootstrap = build_with_agent(flags, &[("proxy-defaults", json!({}))]).await.unwrap();
     assert_eq!(bootstrap.agent, AgentAddress::Unix("alloc/tmp/consul_grpc.sock".into()));
     assert_eq!((bootstrap.tls, bootstrap.token), (None, Some("secret".into())));
     assert_eq!(bootstrap.admin, "127.0.0.2:19001".parse().ok());

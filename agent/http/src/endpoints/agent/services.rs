@@ -12,7 +12,7 @@ use lictor_api::{
     go::{self, parse_bool},
     types::{
         agent::{AgentService, ServiceDefinition},
-        catalog::{NodeService, ServiceKind, Weights},
+        catalog::{NodeService, Weights},
         security::Rule,
     },
 };
@@ -67,7 +67,7 @@ pub(crate) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
             }));
         }
         if request.has(TICKET_PARAMETER) {
-            let ticket = ticket_for(row, &request).ok_or(HttpError::TicketRequest)?;
+            let ticket = ticket_for(&local.service, &request).ok_or(HttpError::TicketRequest)?;
             let issued = Box::pin(cx.agent.tickets.issue(&ticket)).await;
             let issued = issued.map_err(|error| HttpError::Ticket(error.to_string()))?;
             return Response::json(&serde_json::json!({ TICKET_FIELD: issued }));
@@ -81,11 +81,12 @@ pub(crate) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
 }
 
 /// A ticket grants less than the presented token, so it needs no further permission.
-fn ticket_for(sidecar: AgentService, request: &Request) -> Option<Ticket> {
-    matches!(sidecar.kind, ServiceKind::ConnectProxy).then_some(Ticket {
+fn ticket_for(proxy: &NodeService, request: &Request) -> Option<Ticket> {
+    Some(Ticket {
         token: request.token().filter(|it| !it.is_empty())?.to_owned(),
         proxy_id: request.tail().to_owned(),
-        service: sidecar.proxy?.destination_service_name,
+        service: proxy.proxy_identity()?.to_owned(),
+        kind: proxy.kind,
         allows_sidecar: request.param(TICKET_PARAMETER) == Some(ANY_PROXY),
     })
 }
@@ -110,7 +111,7 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
     if !definition.name.is_empty() {
         let of_pod = definition.meta.contains_key(META_POD_UID);
         caller.authorize(&Access::Service { name: &definition.name, write: true, of_pod })?;
-        alias_tokens::authorize_service(&cx, &definition)?;
+        alias_tokens::authorize_service(&cx, &request, &definition)?;
         cx.enforce_local_shares().await?;
     }
     // COMPAT: if `?replace-existing-checks` is present, it counts as true unless its value is
