@@ -24,6 +24,7 @@ mod http_rules;
 mod input;
 mod key_set;
 mod kubernetes;
+mod listeners;
 mod log;
 mod pattern;
 mod proxy_protocol;
@@ -68,6 +69,7 @@ targets! {
     xds_connections: xds::check_connection_report, [" ", "01", "spiffe://", "/svc/", "-"];
     xds_resumption: xds::check_versions_and_key_reports, ["/", ":", " ", "/script", "#jwt-refresh:jwt-remote-8:", "missing", "ffffffffffffffff"];
     server_name: server_name::check_server_name_mask, [":", "[", "\0\0", "\u{16}\u{3}\u{1}\0\u{1}"];
+    socket_table: listeners::check_socket_table_round_trip, ["\n", " 0A", ":", "00000000", "FFFF0000", "+", "é"];
     key_set: key_set::check_key_set_parser, ["\"kty\":\"oct\",", "\"alg\":\"HS256\",", "\"use\":\"enc\",", "\"crv\":\"P-521\",", "\"kid\":7,", "AAAA", "=", "+", "null", "{},"];
     query: http::check_query_string_parser, ["%", "%2B", "+", "&", "=", "near=_agent", "token=x", "?", "%ff", "ä"];
     grpc_framing: http::check_grpc_framing, ["\0\0\0\0\0", "\0\0\0\0\u{1}a", [0u8, 255, 255, 255, 255]];

@@ -253,6 +253,7 @@ impl Running {
             reloaded: watch::Sender::default(),
             audit,
             violations: <_>::default(),
+            violation_reports: <_>::default(),
             saved_proxy_defaults: <_>::default(),
         });
         let background = BackgroundTasks { agent, routes, tasks, cluster };

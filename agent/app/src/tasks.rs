@@ -307,17 +307,7 @@ impl BackgroundTasks {
                 check_states::save_on_change(results.clone(), data_dir.clone(), until)
             });
         }
-        if agent.server().is_some() {
-            // The first sync would otherwise remove the published names.
-            agent.publish_server_names();
-            let agent = agent.clone();
-            self.spawn_restartable("server_names", move |until| {
-                let agent = agent.clone();
-                async move {
-                    until.run_until_cancelled(agent.maintain_server_names()).await;
-                }
-            });
-        }
+        self.start_security_task();
         let (registrar, store) = (Arc::new(registrar), agent.store.clone());
         let (leaving, lan) = (agent.leaving.clone(), agent.pools.lan.clone());
         // Safe to restart after a panic: the task immediately runs a full sync with the catalog.
@@ -339,6 +329,28 @@ impl BackgroundTasks {
                 until.cancelled().await;
             }
         });
+    }
+
+    fn start_security_task(&self) {
+        let agent = self.agent.clone();
+        if agent.server().is_some() {
+            // The first sync would otherwise remove the published names.
+            agent.publish_server_names();
+            self.spawn_restartable("server_names", move |until| {
+                let agent = agent.clone();
+                async move {
+                    until.run_until_cancelled(agent.maintain_server_names()).await;
+                }
+            });
+        } else {
+            // Safe to restart after a panic: a report stays queued until a server has responded.
+            self.spawn_restartable("violation_reports", move |until| {
+                let agent = agent.clone();
+                async move {
+                    until.run_until_cancelled(agent.violation_reports.send(&agent.forwarder)).await;
+                }
+            });
+        }
     }
 
     /// Starts the server RPC listener.

@@ -7,5 +7,6 @@
 pub mod child;
 pub mod go_flags;
 pub mod interfaces;
+pub mod listeners;
 pub mod log_level;
 pub mod output;

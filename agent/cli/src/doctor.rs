@@ -1,5 +1,6 @@
 //! `lictor doctor`: diagnoses problems with an agent and its cluster, and suggests fixes.
 
+mod application_ports;
 mod authority;
 mod bypass;
 mod certificates;
@@ -68,7 +69,7 @@ pub struct DoctorCommand {
     /// Output format: pretty or json
     #[arg(long, default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
-    /// List only what the strict security profile refuses or would refuse
+    /// List only violations of the strict security profile, and open application ports
     #[arg(long)]
     security: bool,
     #[command(flatten)]
@@ -95,6 +96,9 @@ links, and about a mesh gateway mode that is in use without a healthy mesh gatew
 
 A proxy with a taken port or an unusable certificate counts as broken. The verdict is unknown if a
 healthy proxy does not respond to the servers, has not applied its configuration, or has hanging calls.
+
+With -security, it warns about applications that listen beyond loopback although they have a
+sidecar. This check covers only the agent's node, and must run on that node.
 
 Examples:
   lictor doctor

@@ -54,6 +54,7 @@ mod rebuild;
 pub mod response_cache;
 mod security_profile;
 pub mod security_warnings;
+pub mod violation_reports;
 pub mod violations;
 
 pub use pools::{PoolError, Pools};
@@ -102,6 +103,7 @@ pub struct Agent {
     pub reloaded: watch::Sender<()>,
     pub audit: AuditLog,
     pub violations: violations::Violations,
+    pub violation_reports: violation_reports::ViolationReports,
     /// The JSON of the entry that a client agent last read for a connected Envoy.
     pub saved_proxy_defaults: ArcSwapOption<Vec<u8>>,
     pub tickets: tickets::Tickets,

@@ -79,6 +79,22 @@ fn profile_of_the_primary_applies_everywhere_until_it_is_changed() {
 }
 
 #[test]
+fn review_lists_an_application_port_that_is_open_beyond_loopback() {
+    let server = primary_with_acls();
+    for (address, finding) in
+        [("127.0.0.1:0", "1 of 1 application ports"), ("0.0.0.0:0", "listens on 0.0.0.0:")]
+    {
+        let application = std::net::TcpListener::bind(address).unwrap();
+        let proxy = json!({"DestinationServiceName": "web",
+            "LocalServicePort": application.local_addr().unwrap().port()});
+        let sidecar =
+            json!({"Kind": "connect-proxy", "Name": "web-proxy", "Port": 1, "Proxy": proxy});
+        server.must("PUT /v1/agent/service/register", &sidecar);
+        wait_for_review(&server, 0, finding);
+    }
+}
+
+#[test]
 fn bypass_of_a_jwt_appears_in_the_warning_the_status_and_the_diagnoses() {
     let server = primary_with_acls();
     server.write(&json!({"Kind": "jwt-provider", "Name": "login", "JSONWebKeySet": {"Local": {"Filename": "/keys"}}}));

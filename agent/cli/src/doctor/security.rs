@@ -5,9 +5,12 @@ use std::{collections::BTreeSet, time::Duration};
 use lictor_api::{
     GoDuration,
     client::Client,
-    types::security::{ALL_PARAMETER, SECURITY_PATH, SecurityReport, SecuritySettings, Violation},
+    types::security::{
+        ALL_PARAMETER, Rule, SECURITY_PATH, SecurityReport, SecuritySettings, Violation,
+    },
 };
 
+use super::application_ports;
 use crate::diagnosis::{
     DiagnosisReport, FetchError, Finding, Verdict,
     traffic::{Evidence, Visible, fetch_evidence},
@@ -60,6 +63,7 @@ pub(super) async fn review(client: &Client) -> DiagnosisReport {
                         "pass a token that may read all services",
                     )
                 }));
+                findings.extend(Box::pin(application_ports::review(client)).await);
                 findings
             }
             Ok(None) => vec![unknown(
@@ -111,6 +115,7 @@ fn list(report: &SecurityReport, limit: usize) -> Vec<Finding> {
 
 fn describe(violation: &Violation, settings: &SecuritySettings) -> Finding {
     let Violation { rule, problem, fix, is_enforced, affects_traffic, age_seconds, .. } = violation;
+    let is_server_name = rule == Rule::ServerNames.name();
     let (verdict, effect) = match (*is_enforced, *affects_traffic, age_seconds) {
         (false, ..) if settings.except.contains(rule) => {
             (Verdict::Ok, "allowed by security.except")
@@ -119,6 +124,8 @@ fn describe(violation: &Violation, settings: &SecuritySettings) -> Finding {
         (false, true, _) => (Verdict::Warning, "strict would refuse calls"),
         (true, _, Some(_)) => (Verdict::Warning, "refused"),
         (false, _, Some(_)) => (Verdict::Warning, "strict would refuse"),
+        (true, _, None) if is_server_name => (Verdict::Warning, "withheld from the certificate"),
+        (false, _, None) if is_server_name => (Verdict::Warning, "strict would withhold"),
         (_, _, None) => (Verdict::Warning, "check the token"),
     };
     let age = age_seconds
@@ -130,4 +137,38 @@ fn describe(violation: &Violation, settings: &SecuritySettings) -> Finding {
 
 fn unknown(text: String, fix: &str) -> Finding {
     Finding::new(Verdict::Unknown, SUBJECT, text, fix)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unanswered_server_causes_a_warning_only_during_a_key_rotation() {
+        let with_keys = |keys: &[&str]| {
+            let keys = Vec::from_iter(keys.iter().copied().map(String::from));
+            let value = SecurityReport {
+                unanswered_servers: vec!["b".to_owned()],
+                encryption_keys: [("a".to_owned(), keys)].into(),
+                ..SecurityReport::default()
+            };
+            findings(&Ok(Some(Visible { value, is_filtered: false })))
+        };
+        assert!(with_keys(&[]).is_empty() && with_keys(&["new"]).is_empty());
+        let text = "the server b has not reported whether it finished sealing";
+        let warning =
+            Finding::new(Verdict::Warning, SUBJECT, text, "keep the older encryption keys");
+        assert_eq!(with_keys(&["new", "old"]), [warning]);
+    }
+
+    #[test]
+    fn withheld_server_name_causes_a_warning() {
+        let settings = SecuritySettings::default();
+        for (is_enforced, effect) in [(false, "strict would withhold"), (true, "withheld from")] {
+            let found = settings.violation(Rule::ServerNames, "edge", String::new());
+            let finding = describe(&Violation { is_enforced, ..found }, &settings);
+            assert_eq!(finding.verdict, Verdict::Warning);
+            assert!(finding.text.starts_with(effect), "{finding:?}");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! `/v1/internal/security`: the security profile and its violations, for `lictor doctor`.
 
+pub(super) mod alias_checks;
 mod sealing;
 
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use lictor_cluster::federation;
 use lictor_core::acl::Access;
 use lictor_mesh::{inspection::Inspection, security::stored};
 use lictor_runtime::pool;
-use lictor_server::ca::revocation;
+use lictor_server::ca::{gateway_names, revocation};
 
 use super::other_servers::{OWN_PARAMETER, ask_other_servers};
 use crate::{Context, HttpError, Request, Response, ResponseExt};
@@ -41,6 +42,9 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
         report.observed_seconds = cx.agent.violations.observed_time().as_secs();
         report.violations =
             cx.agent.violations.recent(cx.caller()?.may(&Access::Acl { write: false }));
+        let (config, tls) = (cx.agent.config.load_full(), &cx.agent.tls);
+        let hosts = pool::run(|| gateway_names::violations(&config, tls, &state)).await;
+        report.violations.extend(hosts);
     }
     let unverified = federation::violation(&cx.agent.forwarder, &state.cluster.security);
     report.violations.extend(unverified.filter(|it| lists_all || it.is_enforced));

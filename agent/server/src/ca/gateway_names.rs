@@ -1,10 +1,16 @@
 //! Collects the names that a gateway's certificate must not have, from this server's settings, the
 //! catalog and the CA.
 
-use lictor_api::contract::{CONSUL_SERVICE, META_SERVER_NAMES};
+use lictor_api::{
+    contract::{CONSUL_SERVICE, META_SERVER_NAMES},
+    types::{
+        config_entry::INGRESS_GATEWAY,
+        security::{Rule, Violation},
+    },
+};
 use lictor_config::RuntimeConfig;
 use lictor_core::state::{CertificateAuthority, State};
-use lictor_mesh::gateway_names::{NameConstraints, ReservedNames, Subtree};
+use lictor_mesh::gateway_names::{NameConstraints, ReservedNames, Subtree, mesh_certificate_names};
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use x509_parser::{
     extensions::{GeneralName, GeneralSubtree},
@@ -25,14 +31,46 @@ pub fn own_names(config: &RuntimeConfig, tls: &ListenerTls) -> Vec<String> {
 /// Returns the reserved names. They depend on the CA's roots and on the instances of
 /// [`CONSUL_SERVICE`] in `state`.
 pub fn reserved_names(config: &RuntimeConfig, tls: &ListenerTls, state: &State) -> ReservedNames {
-    let mut servers = own_names(config, tls);
-    servers.extend([config.node_name.clone(), config.advertise_addr.to_string()]);
+    let mut reserved = reserved_on_all_servers(config, state);
+    reserved.servers.extend(own_names(config, tls));
+    for server in state.catalog.service_instances(CONSUL_SERVICE) {
+        let published = server.node.meta.get(META_SERVER_NAMES);
+        let published = published.into_iter().flat_map(|it| it.split(','));
+        reserved.servers.extend(published.map(str::to_owned));
+    }
+    reserved
+}
+
+/// Lists the hosts of ingress gateways that match a name in this server's certificates. Other
+/// servers withhold such a host only under [`Rule::ServerNames`].
+pub fn violations(config: &RuntimeConfig, tls: &ListenerTls, state: &State) -> Vec<Violation> {
+    let without_rule = reserved_on_all_servers(config, state);
+    let mut with_rule = without_rule.clone();
+    with_rule.servers.extend(own_names(config, tls));
+    let (entries, mut found) = (&state.config_entries, Vec::new());
+    for entry in entries.list(INGRESS_GATEWAY) {
+        let gateway = entry.name();
+        let [all, kept] = [&without_rule, &with_rule]
+            .map(|reserved| mesh_certificate_names(entries, gateway, &config.datacenter, reserved));
+        found.extend(all.iter().filter(|host| kept.binary_search(host).is_err()).map(|host| {
+            let problem = format!(
+                "the host {host} of the ingress gateway {gateway:?} matches a certificate of the \
+                 server {}",
+                config.node_name
+            );
+            state.cluster.security.violation(Rule::ServerNames, gateway, problem)
+        }));
+    }
+    found
+}
+
+/// Returns the reserved names without those from the servers' certificates.
+fn reserved_on_all_servers(config: &RuntimeConfig, state: &State) -> ReservedNames {
+    let mut servers = vec![config.node_name.clone(), config.advertise_addr.to_string()];
     // A server may publish no names, but its certificates usually have its node name and addresses.
     for server in state.catalog.service_instances(CONSUL_SERVICE) {
         servers.extend([server.node.name.to_string(), server.node.address.clone()]);
         servers.extend(server.node.tagged_addresses.values().cloned());
-        let published = server.node.meta.get(META_SERVER_NAMES);
-        servers.extend(published.into_iter().flat_map(|it| it.split(',')).map(str::to_owned));
     }
     let domains = [&config.domain, &config.alt_domain];
     let ca = state.ca.as_deref();

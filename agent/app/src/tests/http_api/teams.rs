@@ -3,6 +3,7 @@
 mod alias_checks;
 mod fixture;
 mod random_writes;
+mod report;
 mod secrets;
 
 use lictor_api::types::security::Profile;

@@ -119,13 +119,14 @@ async fn certificate_omits_the_published_names_of_other_servers() {
         topics.add(Topic::Replication);
         Server::needs_security_profile(state, &strict).then_some(())
     });
-    supported.await;
+    let limit = std::time::Duration::from_secs(10);
+    tokio::time::timeout(limit, supported).await.unwrap();
     other.raft_server().propose(Command::SetSecurityProfile(strict)).await.unwrap();
     let published = other.running.agent().store.wait_for(|state, topics| {
         topics.add(Topic::Nodes);
         state.catalog.nodes().find_map(|it| it.meta.get(META_SERVER_NAMES).cloned())
     });
-    let names = tokio::time::timeout(std::time::Duration::from_secs(10), published).await.unwrap();
+    let names = tokio::time::timeout(limit, published).await.unwrap();
     other.stop().await;
 
     let (agent, key) = (TestAgent::start().await, KeyPair::generate().unwrap());

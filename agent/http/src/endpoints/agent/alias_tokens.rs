@@ -6,12 +6,11 @@ use lictor_api::{
     types::{
         acl::ANONYMOUS_SECRET,
         agent::{CheckDefinition, ServiceDefinition},
-        security::{Rule, Violation},
     },
 };
 use lictor_core::acl::{Access, Caller, Principal};
 
-use crate::endpoints::{Context, HttpError};
+use crate::endpoints::{Context, HttpError, Request, security::alias_checks};
 
 /// Returns `presented`, or else the default or anonymous token. The result is empty if no ACL token
 /// determines the caller's permissions.
@@ -42,16 +41,34 @@ pub(super) fn set_in_service(service: &mut ServiceDefinition, token: &Secret) {
 /// Applies the rule `alias-checks` to a service and its sidecar. Both may alias that service.
 pub(super) fn authorize_service(
     cx: &Context,
+    request: &Request,
     service: &ServiceDefinition,
 ) -> Result<(), HttpError> {
     let own = if service.id.is_empty() { service.name.as_str() } else { service.id.as_str() };
     let sidecar = service.connect.as_ref().and_then(|it| it.sidecar_service.as_deref());
     let checks =
         [service].into_iter().chain(sidecar).flat_map(|it| it.check.iter().chain(&it.checks));
-    checks.filter(|it| it.alias_service.as_str() != own).try_for_each(|it| authorize_check(cx, it))
+    checks
+        .filter(|it| it.alias_service.as_str() != own)
+        .try_for_each(|it| authorize_alias(cx, request, &service.name, it))
 }
 
-pub(super) fn authorize_check(cx: &Context, check: &CheckDefinition) -> Result<(), HttpError> {
+pub(super) fn authorize_check(
+    cx: &Context,
+    request: &Request,
+    check: &CheckDefinition,
+) -> Result<(), HttpError> {
+    let table = cx.agent.local.snapshot();
+    let owner = table.service(check.service_id.as_str()).map(|it| it.service.service.clone());
+    authorize_alias(cx, request, &owner.unwrap_or_default(), check)
+}
+
+fn authorize_alias(
+    cx: &Context,
+    request: &Request,
+    owner: &ServiceName,
+    check: &CheckDefinition,
+) -> Result<(), HttpError> {
     let (agent, node, id) = (&cx.agent, &check.alias_node, check.alias_service.as_str());
     let is_local = node.is_empty() || node.eq_ignore_ascii_case(&agent.local.node().name);
     if id.is_empty() || !is_local {
@@ -65,8 +82,5 @@ pub(super) fn authorize_check(cx: &Context, check: &CheckDefinition) -> Result<(
     if cx.authorize(&Access::read_service(&name)).is_ok() {
         return Ok(());
     }
-    let problem = format!("an alias check reveals the health of the instance {id:?}");
-    let found = agent.store.snapshot().cluster.security.violation(Rule::AliasChecks, "", problem);
-    let is_enforced = agent.enforces(Rule::AliasChecks);
-    cx.enforce(|_| vec![Violation { is_enforced, ..found }])
+    alias_checks::enforce(cx, request, owner, id)
 }

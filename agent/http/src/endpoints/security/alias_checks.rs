@@ -1,0 +1,81 @@
+//! Records the violations of the rule `alias-checks`. A client agent also reports them to a server.
+//!
+//! INVARIANT: a report is authenticated with the token of the registration, and is recorded only
+//! for that token. A caller can therefore neither forge nor displace the records of another token.
+
+use http::StatusCode;
+use lictor_api::{
+    NodeName, ServiceName,
+    names::prefix,
+    types::security::{Rule, Violation},
+};
+use lictor_core::acl::Access;
+use serde::{Deserialize, Serialize};
+
+use crate::{Context, HttpError, Peer, Request, RequestExt, Response};
+
+const PATH: &str = "/v1/internal/security/alias-checks";
+const MAX_QUOTED_BYTES: usize = 256;
+
+/// An alias check of an instance that the caller may not read.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Report {
+    node: NodeName,
+    /// The owner of the check. Empty for a check of the node.
+    service: ServiceName,
+    alias_service: String,
+    is_enforced: bool,
+}
+
+impl Report {
+    fn record(&self, cx: &Context) -> Result<(), HttpError> {
+        let id = prefix(&self.alias_service, MAX_QUOTED_BYTES);
+        let problem = format!("an alias check reveals the health of the instance {id:?}");
+        let state = cx.agent.store.snapshot();
+        let found = state.cluster.security.violation(Rule::AliasChecks, "", problem);
+        cx.enforce(|_| vec![Violation { is_enforced: self.is_enforced, ..found }])
+    }
+
+    fn to_request(&self) -> Option<Request> {
+        let (head, ()) = http::Request::put(PATH).body(()).ok()?.into_parts();
+        Request::new(head, serde_json::to_vec(self).ok()?.into(), Peer::Unix).ok()
+    }
+}
+
+/// Records that `registration` gives `owner` an alias check of the instance `id`. Fails if the rule
+/// is enforced.
+pub(crate) fn enforce(
+    cx: &Context,
+    registration: &Request,
+    owner: &ServiceName,
+    id: &str,
+) -> Result<(), HttpError> {
+    let report = Report {
+        node: cx.agent.local.node().name.clone(),
+        service: owner.clone(),
+        alias_service: id.to_owned(),
+        is_enforced: cx.agent.enforces(Rule::AliasChecks),
+    };
+    if cx.agent.server().is_none()
+        && let Some(mut request) = report.to_request()
+    {
+        if let Some(token) = cx.secret(registration) {
+            request.set_token(&token);
+        }
+        cx.agent.violation_reports.push(cx.caller()?.principal(), request);
+    }
+    report.record(cx)
+}
+
+/// `PUT /v1/internal/security/alias-checks`: needs the same permission as the check's registration.
+pub(crate) async fn receive(cx: Context, request: Request) -> Result<Response, HttpError> {
+    let report: Report = request.decode()?;
+    cx.authorize(&match report.service.is_empty() {
+        true => Access::Node { name: &report.node, write: true, synthetic: false },
+        false => Access::Service { name: &report.service, write: true, of_pod: false },
+    })?;
+    // The refusal concerns the registration, not the report.
+    drop(report.record(&cx));
+    Ok(Response::empty(StatusCode::OK))
+}
