@@ -6,7 +6,6 @@
 //! INVARIANT: a request never waits for a sink.
 
 mod flood;
-mod line;
 mod output;
 mod record;
 mod sink;
@@ -21,8 +20,8 @@ use std::{
 
 use flood::FloodLimit;
 use lictor_config::RuntimeConfig;
-use line::Origin;
 use output::Output;
+use record::Origin;
 pub use record::{Action, Actor, ActorKind, Event, Object, Outcome, Record, Source, Text};
 use sink::Sink;
 pub use sink::SinkProblem;
@@ -68,7 +67,8 @@ impl AuditLog {
         if !config.audit.enabled {
             return Ok(Self::default());
         }
-        let origin = Origin::new(&config.node_name, &config.datacenter);
+        let origin =
+            Origin { node: config.node_name.clone(), datacenter: config.datacenter.clone() };
         let data_dir = config.data_dir.as_deref().filter(|_| config.server);
         let mut sinks = Vec::new();
         for sink in &config.audit.sinks {
@@ -101,7 +101,7 @@ impl AuditLog {
         {
             return log.sinks.iter().for_each(Sink::count_flood);
         }
-        let line = log.origin.record_line(record);
+        let line = log.origin.line(record);
         log.sinks.iter().for_each(|it| it.add(&line));
     }
 

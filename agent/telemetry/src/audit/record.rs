@@ -2,7 +2,7 @@
 //!
 //! INVARIANT: a record has only names and IDs. It never has a request's body, headers or raw query.
 
-use std::net::IpAddr;
+use std::{fmt::Write as _, net::IpAddr};
 
 use serde::Serialize;
 
@@ -35,19 +35,25 @@ pub enum Outcome {
     Unknown,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 pub struct Record {
     pub event: Event,
     pub operation: Text,
     pub result: Outcome,
     pub actor: Actor,
     pub source: Source,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
+    #[serde(skip_serializing_if = "Text::is_empty")]
     pub reason: Text,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
+    #[serde(skip_serializing_if = "Text::is_empty")]
     pub forwarded_to: Text,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub objects: Vec<Object>,
     /// Whether the request has reached Raft or the CA.
+    #[serde(skip)]
     pub is_submitted: bool,
 }
 
@@ -65,21 +71,28 @@ pub enum ActorKind {
     Server,
 }
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct Actor {
     pub kind: ActorKind,
+    #[serde(skip_serializing_if = "Text::is_empty")]
     pub accessor_id: Text,
+    #[serde(skip_serializing_if = "Text::is_empty")]
     pub description: Text,
+    #[serde(skip_serializing_if = "Text::is_empty")]
     pub auth_method: Text,
+    #[serde(skip_serializing_if = "Text::is_empty")]
     pub subject: Text,
 }
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct Source {
     /// The other end of the connection.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
     /// This and `client` are claims of a forwarding agent.
+    #[serde(skip_serializing_if = "Text::is_empty")]
     pub agent: Text,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<IpAddr>,
 }
 
@@ -92,15 +105,36 @@ pub enum Action {
     Sign,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 pub struct Object {
     pub action: Action,
     pub kind: Text,
     pub name: Text,
+    #[serde(skip_serializing_if = "Text::is_empty")]
     pub old: Text,
+    #[serde(skip_serializing_if = "Text::is_empty")]
     pub new: Text,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub grants: Vec<Text>,
+    #[serde(skip_serializing_if = "Text::is_empty")]
     pub serial: Text,
+}
+
+/// The agent that writes the log.
+#[derive(Clone)]
+pub(super) struct Origin {
+    pub(super) node: String,
+    pub(super) datacenter: String,
+}
+
+#[derive(Serialize)]
+struct Line<'a, T> {
+    r#type: &'static str,
+    time: String,
+    node: &'a str,
+    datacenter: &'a str,
+    #[serde(flatten)]
+    fields: &'a T,
 }
 
 impl Text {
@@ -167,4 +201,27 @@ impl Record {
             && (matches!(self.result, Outcome::Denied | Outcome::Failed)
                 || matches!(self.actor.kind, ActorKind::Unknown | ActorKind::Anonymous))
     }
+}
+
+impl Origin {
+    pub(super) fn line(&self, fields: &impl Serialize) -> Vec<u8> {
+        let (time, Self { node, datacenter }) = (format!("{:.6}", jiff::Timestamp::now()), self);
+        let mut json = Vec::with_capacity(512);
+        serde_json::to_writer(&mut json, &Line { r#type: "audit", time, node, datacenter, fields })
+            .expect("a record has only strings as keys");
+        json.push(b'\n');
+        if json.is_ascii() { json } else { escape_to_ascii(&String::from_utf8_lossy(&json)).into() }
+    }
+}
+
+/// Some readers split lines at U+2028, and terminals obey controls beyond ASCII.
+fn escape_to_ascii(json: &str) -> String {
+    let mut ascii = String::with_capacity(json.len());
+    for unit in json.encode_utf16() {
+        match u8::try_from(unit).ok().filter(u8::is_ascii) {
+            Some(byte) => ascii.push(byte.into()),
+            None => _ = write!(ascii, "\\u{unit:04x}"),
+        }
+    }
+    ascii
 }

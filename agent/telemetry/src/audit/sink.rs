@@ -10,7 +10,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::line::Origin;
+use serde::Serialize;
+
+use super::record::Origin;
 use crate::metrics::AUDIT_DROPPED;
 
 pub(super) const MAX_QUEUED_BYTES: usize = 16 << 20;
@@ -51,6 +53,13 @@ struct State {
     writing_since: Option<Instant>,
     is_idle: bool,
     is_closed: bool,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "event", rename = "dropped")]
+struct Loss {
+    reason: &'static str,
+    count: u64,
 }
 
 impl Sink {
@@ -176,7 +185,7 @@ impl Shared {
     fn report_losses(&self, origin: &Origin, output: &mut impl Write) -> bool {
         let losses = std::mem::take(&mut self.lock().unreported);
         for (&reason, &count) in &losses {
-            if self.write(output, &origin.loss_line(reason, count)) > 0 {
+            if self.write(output, &origin.line(&Loss { reason, count })) > 0 {
                 *self.lock().unreported.entry(reason).or_default() += count;
             }
         }

@@ -88,7 +88,8 @@ fn full_disk_is_reported_until_it_has_room() {
 #[test]
 fn blocked_output_does_not_block_requests() {
     let (reader, writer) = io::pipe().unwrap();
-    let sink = Sink::start("a", Origin::new("n", "d"), writer).unwrap();
+    let sink =
+        Sink::start("a", Origin { node: "n".into(), datacenter: "d".into() }, writer).unwrap();
     let line = " ".repeat(sink::MAX_QUEUED_BYTES) + "\n";
     (0..3).for_each(|_| sink.add(line.as_bytes()));
     assert!(sink.problem().is_some_and(|it| it.dropped > 0));
