@@ -15,7 +15,7 @@ pub(super) fn defer_errors(document: &mut Value) {
     let Value::Object(members) = document else { return };
     for (key, block) in members.iter_mut().filter(|(key, _)| same_key(key, "audit")) {
         let switches = enabled_values(block);
-        // An `enabled` of the wrong type may mean true, so it must stop the start.
+        // Any other value may mean true, so it must stop the start.
         if !switches.iter().all(|it| is_false(it)) {
             continue;
         }
@@ -36,7 +36,7 @@ fn enabled_values(block: &Value) -> Vec<&Value> {
 }
 
 fn is_false(value: &Value) -> bool {
-    wire::from_document::<bool>(value.clone(), &mut Findings::default()) == Ok(false)
+    *value == false || *value == "false"
 }
 
 /// Decoding ends at the first invalid value.
@@ -95,7 +95,11 @@ mod tests {
 
     #[test]
     fn malformed_block_only_warns() {
-        for text in ["audit = false", "audit { enabled = false } audit { rpc_enabled = true }"] {
+        for text in [
+            "audit = false",
+            r#"audit { enabled = "false" }"#,
+            "audit { enabled = false } audit { rpc_enabled = true }",
+        ] {
             let warnings = load(text, "").unwrap().warnings.concat();
             assert!(warnings.contains("audit is invalid"), "{text}: {warnings}");
         }
