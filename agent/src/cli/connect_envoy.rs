@@ -315,7 +315,7 @@ impl EnvoyCommand {
         let mut token = api.token.read()?.filter(|token| !token.is_empty()).map(Secret::new);
         let target = match self.gateway_flags.kind() {
             Some(kind) => Box::pin(self.gateway_target(kind, &client)).await?,
-            None => Box::pin(self.sidecar_target(&client, token.is_some())).await?,
+            None => Box::pin(self.sidecar_target(&client)).await?,
         };
         self.log_step(&format!("proxy {:?} serves {:?}", target.id, target.service));
         let address = match non_empty_flag(&self.grpc_addr) {
@@ -326,7 +326,7 @@ impl EnvoyCommand {
         let needs_ticket = match &target.sidecar {
             Some(sidecar) => sidecar.needs_ticket,
             None if token.is_none() => false,
-            None => Box::pin(lookup::rules(&client, &target.id)).await?.needs_ticket,
+            None => self.rules(&client, &target.id).await?.is_some_and(|it| it.needs_ticket),
         };
         if token.is_some() && needs_ticket {
             token = Some(Box::pin(lookup::ticket(&client, &target.id, self.bootstrap)).await?);
@@ -357,7 +357,18 @@ impl EnvoyCommand {
         Ok(document)
     }
 
-    async fn sidecar_target(&self, client: &Client, has_token: bool) -> anyhow::Result<Target> {
+    /// COMPAT: `-no-central-config` works without an agent. The rules are then unknown.
+    async fn rules(&self, client: &Client, id: &str) -> anyhow::Result<Option<lookup::Defaults>> {
+        match Box::pin(lookup::rules(client, id)).await {
+            Err(error) if self.no_central_config => {
+                warn(format!("Envoy gets the ACL token and an admin port: {error:#}"));
+                Ok(None)
+            }
+            rules => rules.map(Some),
+        }
+    }
+
+    async fn sidecar_target(&self, client: &Client) -> anyhow::Result<Target> {
         let id = match (non_empty_flag(&self.proxy_id), non_empty_flag(&self.sidecar_for)) {
             (Some(id), _) => id.to_owned(),
             (None, Some(service)) => find_sidecar_id(client, service).await?,
@@ -367,11 +378,8 @@ impl EnvoyCommand {
         };
         if self.no_central_config {
             let mut sidecar = Sidecar::default();
-            match Box::pin(lookup::rules(client, &id)).await {
-                Ok(rules) => sidecar.add_rules(&rules),
-                Err(error) if has_token => return Err(error),
-                // The bootstrap has no secret, and no static resources from a `Config`.
-                Err(error) => warn(format!("{error:#}")),
+            if let Some(rules) = self.rules(client, &id).await? {
+                sidecar.add_rules(&rules);
             }
             sidecar.admin_socket = self.admin_socket(&sidecar);
             let (service, sidecar) = (id.clone(), Some(sidecar));

@@ -167,6 +167,8 @@ pub(super) struct Diagnosis {
     pub(super) namesakes: Vec<String>,
     /// The error with which the servers rejected some of the agent's registrations.
     pub(super) refusal: Option<String>,
+    /// The cause of a recent rejection of a proxy's ticket.
+    pub(super) rejected_ticket: Option<String>,
     /// The operator's ServiceAccount as `namespace/name`. `None` outside Kubernetes.
     pub(super) operator: Option<String>,
 }

@@ -155,6 +155,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     if let Ok(own) = own {
         findings.extend(duplicate_datacenter_finding(own));
         findings.extend(rejected_registration_finding(own));
+        findings.extend(rejected_ticket_finding(own));
         findings.extend(disk_space_finding(own));
         findings.extend(certificates::findings(&own.diagnosis, facts.now));
         findings.extend(own.diagnosis.open_doors.iter().map(|door| {
@@ -555,6 +556,15 @@ fn rejected_registration_finding(own: &AgentSelf) -> Option<Finding> {
         }
     };
     Some(Finding::new(Verdict::Broken, "registration", text, mend))
+}
+
+/// Any caller can present an invalid ticket, so this is only a warning and names no proxy.
+fn rejected_ticket_finding(own: &AgentSelf) -> Option<Finding> {
+    let cause = own.diagnosis.rejected_ticket.as_ref()?;
+    let text = format!("this agent recently rejected a proxy's ticket: {cause}");
+    let fix = "run lictor connect envoy again for each proxy that gets no updates, with -http-addr \
+               and -grpc-addr of the same agent";
+    Some(Finding::new(Verdict::Warning, "proxies", text, fix))
 }
 
 /// Reports the free space on the file system of the agent's data directory.

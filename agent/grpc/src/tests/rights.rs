@@ -388,7 +388,8 @@ async fn rejected_ticket_causes_one_warning_and_no_proxy_report() {
         let watch = WatchRequest { protocol_version: PROTOCOL_VERSION, subject, ..<_>::default() };
         drop(agent.client.clone().watch(with_token(token, watch)).await);
         let response = Box::pin(http.get("/v1/agent/self", &[("diagnosis", "")])).await;
-        let warnings = response.unwrap().document().unwrap()["Diagnosis"]["OpenDoors"].to_string();
+        let warnings =
+            response.unwrap().document().unwrap()["Diagnosis"]["RejectedTicket"].to_string();
         assert_eq!(warnings.matches("proxy-ticket.key").count(), expected, "{warnings}");
     }
     let server = agent.running.agent().server().unwrap();

@@ -154,7 +154,7 @@ async fn strict_profile_replaces_the_token_without_central_config() {
 }
 
 #[tokio::test]
-async fn token_is_written_only_if_the_rule_is_known_to_be_off() {
+async fn token_is_written_only_without_the_rule_or_an_agent() {
     let rules = |needs_ticket: bool| [("proxy-defaults", json!({ "NeedsTicket": needs_ticket }))];
     for kind in ["", "-gateway api"] {
         let flags = format!("-grpc-addr unix://s -token secret {kind}");
@@ -163,8 +163,7 @@ async fn token_is_written_only_if_the_rule_is_known_to_be_off() {
         assert_eq!(bootstrap.admin, "127.0.0.1:19000".parse().ok());
         let message = build_with_agent(&flags, &rules(true)).await.unwrap_err();
         assert!(message.contains("requesting a ticket"), "{message}");
-        let message = build(&flags).await.unwrap_err();
-        assert!(message.contains("envoy-token"), "{message}");
+        assert_eq!(build(&flags).await.unwrap().token, Some("secret".into()));
     }
 }
 

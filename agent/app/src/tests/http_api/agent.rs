@@ -174,6 +174,7 @@ async fn agent_self_endpoint_has_fields_that_clients_use() {
     let diagnosis = &agent.get("/v1/agent/self?diagnosis").await.json()["Diagnosis"];
     let expected = serde_json::json!({
         "OpenDoors": [], "Disk": null, "Certificates": {}, "Joining": {}, "Refusal": null,
+        "RejectedTicket": null,
         "Operator": null, "Authority": null, "Vault": null, "Namesakes": [], "JoinCauses": {},
         "LacksIntermediate": false,
         "OverdueCertificate": null,

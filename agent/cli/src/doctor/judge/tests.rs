@@ -279,6 +279,8 @@ fn reports_agent_problems() {
         "the certificate in /a.pem expires in 3 days",
         own(|own| own["Diagnosis"]["Certificates"] = json!({"/a.pem": NOW + 3 * 86_400})),
     );
+    let rejected = own(|own| own["Diagnosis"]["RejectedTicket"] = json!("it is damaged"));
+    assert_fault_is_reported(Verdict::Warning, "a proxy's ticket: it is damaged", rejected);
     let door = json!([{"Open": "gossip is not encrypted", "Close": "set encrypt"}]);
     assert_fault_is_reported(Verdict::Warning, "gossip is not encrypted", |facts| {
         facts.own.as_mut().unwrap().diagnosis.open_doors = from_json(door);

@@ -16,7 +16,8 @@ const WARNING_SECONDS: i64 = 30 * 86_400;
 
 /// Collects the diagnostics:
 ///
-/// - `OpenDoors`: security warnings about the configuration, and about a rejected proxy ticket.
+/// - `OpenDoors`: security warnings about the configuration.
+/// - `RejectedTicket`: the cause of the latest rejection of a proxy's ticket.
 /// - `Disk`: free and total space of the data directory's file system.
 /// - `Certificates`: expiration of the loaded certificate files.
 /// - `Authority`: the error that prevents this server from signing sidecar certificates.
@@ -35,10 +36,9 @@ pub(super) async fn collect_diagnostics(agent: &Agent) -> Result<Value, HttpErro
     let cluster = config.kubernetes.as_ref().filter(|cluster| cluster.servers_run_in_cluster());
     let operator = cluster.map(|cluster| cluster.operator_service_account.clone());
     let doors = security_warnings(&config, is_encrypted).into_iter();
-    let mut doors: Vec<Value> = doors
+    let doors: Vec<Value> = doors
         .map(|door| json!({ "Name": door.name, "Open": door.open, "Close": door.close }))
         .collect();
-    doors.extend(rejected_ticket_warning(agent));
     // Disk access may block.
     let disk = tokio::task::spawn_blocking(move || config.data_dir.as_deref().and_then(disk));
     let (disk, certificates) =
@@ -72,18 +72,8 @@ pub(super) async fn collect_diagnostics(agent: &Agent) -> Result<Value, HttpErro
         "JoinCauses": join_causes,
         "Namesakes": namesakes.iter().map(|server| &server.name).collect::<Vec<_>>(),
         "Refusal": agent.local.refusal(),
+        "RejectedTicket": agent.tickets.recent_rejection(),
         "Operator": operator,
-    }))
-}
-
-/// Any caller can present an invalid ticket, so this is only a warning and names no proxy.
-fn rejected_ticket_warning(agent: &Agent) -> Option<Value> {
-    let cause = agent.tickets.recent_rejection()?;
-    Some(json!({
-        "Name": "rejected-ticket",
-        "Open": format!("this agent recently rejected a proxy's ticket: {cause}"),
-        "Close": "run lictor connect envoy again for each proxy that gets no updates, with \
-                  -http-addr and -grpc-addr of the same agent",
     }))
 }
 
