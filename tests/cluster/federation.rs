@@ -39,10 +39,16 @@ impl Federation {
     /// Starts both datacenters with `program`, and waits until the secondary accepts the primary's
     /// management token.
     pub(crate) fn start(program: &Path) -> Self {
+        Self::start_with(program, |_| ())
+    }
+
+    /// Like [`Self::start`]. `prepare` can add files to each server.
+    pub(crate) fn start_with(program: &Path, prepare: fn(&Machine)) -> Self {
         let network = Network::new();
         create_tls_files(&network, &["ca", "create"]);
         let mut primary = Datacenter::prepare(&network, 1);
         let mut secondary = Datacenter::prepare(&network, 2);
+        primary.servers.iter().chain(&secondary.servers).for_each(prepare);
         primary.launch(program, &json!({"tokens": {"initial_management": MANAGEMENT_TOKEN}}));
         // The least permission that replication needs.
         primary.create_policy("replication", r#"acl = "write""#);

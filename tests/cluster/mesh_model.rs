@@ -23,6 +23,7 @@ mod operator;
 mod reaction;
 mod registration;
 mod run;
+mod secrets;
 mod sequence;
 mod teams;
 mod timeline;

@@ -30,6 +30,10 @@ use crate::{
     host::{Host, write_entry},
 };
 
+pub(super) const KEY_FILE: &str = "encryption.key";
+pub(super) const AUDIT_FILE: &str = "audit.log";
+const FIRST_KEY: &str = "bW9kZWwtdGVzdC1rZXktb2YtdGhpcnR5LXR3by1ieXQ=\n";
+
 pub(super) struct Deployment {
     /// The applications and proxies in the catalog.
     registered: BTreeSet<Part>,
@@ -63,7 +67,7 @@ impl Deployment {
     }
 
     fn start_agents() -> Self {
-        let federation = Federation::start(&binary("lictor"));
+        let federation = Federation::start_with(&binary("lictor"), seal_and_audit);
         let names = ["callers", "apps1", "apps2", "border1", "border2"];
         let clients = [1, 2].map(|number| federation.start_clients(number, names));
         let Federation { primary, secondary, network } = federation;
@@ -314,6 +318,14 @@ impl Deployment {
             }
         }
     }
+}
+
+fn seal_and_audit(server: &Machine) {
+    let [key, log] = [KEY_FILE, AUDIT_FILE].map(|name| server.dir().join(name));
+    fs::write(&key, FIRST_KEY).unwrap();
+    let audit = json!({"enabled": true, "sink": {"file": {"path": log}}});
+    let config = json!({"connect": {"ca_encryption_key_file": key}, "audit": audit});
+    server.write_config("secrets.json", &config);
 }
 
 pub(super) fn put(machine: &Machine, path: &str, body: &Value) {

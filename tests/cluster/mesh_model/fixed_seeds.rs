@@ -31,7 +31,7 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny for `feed` must hold until the end.
-pub(super) const ROUTINE_WORK: [Operation; 26] = [
+pub(super) const ROUTINE_WORK: [Operation; 27] = [
     SetIntention(Source::Any, Service::Api, None),
     SetDefaultPolicy(DefaultPolicy::DenyOnClients),
     SetDefaultPolicy(DefaultPolicy::Allow),
@@ -53,6 +53,7 @@ pub(super) const ROUTINE_WORK: [Operation; 26] = [
     UpgradeAgent(Node::Server(Dc::Dc1, 1)),
     RestartWithoutServers(SIDECAR),
     RestartWithoutServers(Part::Caller(Caller::EnvoyShop)),
+    RotateEncryptionKey(Dc::Dc2),
     RestoreSecondary,
     Intrude,
     Break(SIDECAR, Fault::TokenDeleted),

@@ -15,7 +15,7 @@ use super::{
     model::{Access, DefaultPolicy, Fault, Mode, Model, Resolver, Source},
     operator,
     registration::Registration,
-    teams,
+    secrets, teams,
     topology::{Caller, Dc, Instance, Node, Part, Protocol, Service, Version},
 };
 
@@ -67,6 +67,8 @@ pub(super) enum Operation {
     Intrude,
     /// Writes a new token into a proxy's file. With `true`, the old one is then revoked.
     RotateToken(Part, bool),
+    /// Gives the servers a new first encryption key, with two rounds of restarts in place.
+    RotateEncryptionKey(Dc),
 }
 
 type Generator = fn(&mut StdRng, &Model) -> Option<Operation>;
@@ -156,6 +158,7 @@ impl Operation {
                 | Rebuild
                 | Intrude
                 | RotateToken(..)
+                | RotateEncryptionKey(_)
                 | RestoreSecondary
                 | Drain(_)
                 | RenewCertificate
@@ -209,7 +212,7 @@ impl Operation {
             // The model has no notion of a change of health while proxies wait.
             Rebuild | RestoreSecondary if model.faults.is_empty() => {}
             SetStrict(it) if model.faults.is_empty() => model.is_strict = it,
-            Intrude if model.faults.is_empty() => {}
+            Intrude | RotateEncryptionKey(_) if model.faults.is_empty() => {}
             DelayWan(millis) => model.wan_round_trip_ms = millis,
             Break(it, fault) if can_break(model, it, fault) => {
                 model.faults.insert(it, fault);
@@ -270,6 +273,7 @@ impl Operation {
             SetStrict(_) => teams::set_profile(mesh, after),
             Intrude => teams::intrude(mesh, after),
             RotateToken(part, revokes) => teams::rotate_token(mesh, after, part, revokes),
+            RotateEncryptionKey(dc) => secrets::rotate_key(mesh, dc),
             DelayWan(_) => mesh.delay_wan(after),
             Break(part, fault) => mesh.inject(before, part, fault),
             Repair(part) => mesh.repair(before, part, before.faults[&part]),
@@ -299,6 +303,7 @@ impl Operation {
             // A client agent ends its proxies' streams, so that they get its new policy.
             SetDefaultPolicy(_) => Dc::ALL.map(reconnect).into(),
             UpgradeAgent(node) => vec![reconnect(node.dc())],
+            RotateEncryptionKey(dc) => vec![reconnect(dc)],
             // The catalog is empty until the agents have synced.
             RestoreSecondary => Node::all()
                 .filter(|it| it.dc() == Dc::Dc2)

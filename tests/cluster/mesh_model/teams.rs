@@ -6,6 +6,7 @@ use super::{
     deployment::{Deployment, create_token, put},
     model::Model,
     registration::Registration,
+    secrets,
     topology::{Dc, Node, Part},
 };
 use crate::federation::{self, get, wait_for};
@@ -51,6 +52,7 @@ pub(super) fn intrude(mesh: &Deployment, model: &Model) {
             );
         }
     }
+    secrets::expect_denials(mesh, &token, Dc::ALL.len() * (commands.len() + gateway.iter().len()));
 }
 
 pub(super) fn rotate_token(mesh: &mut Deployment, model: &Model, part: Part, revokes: bool) {
