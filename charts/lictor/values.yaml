@@ -398,6 +398,11 @@ connectInject:
   # and intentions must include the suffix, so prefer global.enableConsulNamespaces. A name from the annotation
   # connect-service never gets the suffix. If you change this value, update the names in your upstreams and intentions.
   addK8SNamespaceSuffix: false
+  # Clients that may call the HTTP hooks that sidecars relay: networks, or "node" for the node's address and the pod's
+  # gateway. If empty, any client that has read the pod's spec may. The annotation lictor.dev/hook-sources overrides this
+  # value. See docs/kubernetes/inject.md.
+  # @schema {items: {type: string, pattern: "^(node|[0-9a-fA-F.:]+(/[0-9]{1,3})?)$"}}
+  hookSources: []
   transparentProxy:
     # Enables the transparent proxy for injected pods, unless a pod or its namespace overrides this. Such a pod calls
     # services by their Kubernetes names and accepts connections only through the mesh. Without connectInject.cni, it

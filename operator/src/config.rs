@@ -15,8 +15,9 @@ use std::{
 };
 
 use clap::{Parser, Subcommand, ValueEnum};
-use lictor_api::contract::{
-    CONSUL_PREFIX, GRPC_TLS_PORT, LICTOR_PREFIX, META_K8S_CLUSTER, server_name,
+use lictor_api::{
+    contract::{CONSUL_PREFIX, GRPC_TLS_PORT, LICTOR_PREFIX, META_K8S_CLUSTER, server_name},
+    pod_relay::HookSource,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -237,6 +238,8 @@ pub struct Sidecar {
     pub metrics: Metrics,
     pub lifecycle: Lifecycle,
     pub transparent_proxy: TransparentProxy,
+    /// The clients that may call a pod's relayed hooks. An empty list admits all.
+    pub hook_sources: Vec<HookSource>,
     /// Startup timeout in seconds, including time spent waiting for the servers.
     pub startup_failure_seconds: u32,
     /// Seconds of failed liveness probes before a restart. 0 disables the probe.

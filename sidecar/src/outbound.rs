@@ -218,7 +218,10 @@ impl Outbound {
         destination: Destination,
     ) -> Outcome {
         let destination = match self.resolve_destination(destination).await {
-            Destination::Outside(to) | Destination::Plaintext(to) => {
+            Destination::Outside(to) => {
+                return Box::pin(self.fall_back(application, to, &[], record)).await;
+            }
+            Destination::Plaintext(to) => {
                 return Box::pin(self.pass_through(application, to, &[], record)).await;
             }
             Destination::NotRedirected => {
@@ -245,7 +248,7 @@ impl Outbound {
             // not break the connection. A transparent pod refuses it.
             Err(NotEstablished::NoTargetPorts(to, early_data)) => {
                 record.identity = None;
-                return Box::pin(self.pass_through(application, to, &early_data, record)).await;
+                return Box::pin(self.fall_back(application, to, &early_data, record)).await;
             }
         };
         // Apply no idle timeout here, because the destination's sidecar enforces it.

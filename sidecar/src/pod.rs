@@ -9,16 +9,21 @@
 
 pub mod annotations;
 mod exposed;
+pub mod hook_clients;
 pub mod token;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use http::{Method, StatusCode, request::Parts};
-use lictor_runtime::{TaskFailed, Tasks, accept::Connections};
-use tokio::time::timeout;
+use lictor_runtime::{
+    TaskFailed, Tasks,
+    accept::{Accepted, Connections},
+};
+use tokio::{net::TcpStream, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 pub use self::exposed::{Exposed, InvalidExposed};
+use self::hook_clients::HookClients;
 use crate::{
     admin::{
         admin_http::{
@@ -50,6 +55,7 @@ pub struct Settings {
     pub ready: Option<SocketAddr>,
     /// Ports that relay kubelet's probes and hooks to the application.
     pub exposed: Vec<Exposed>,
+    pub hook_clients: Arc<HookClients>,
 }
 
 /// Settings of the lifecycle listener.
@@ -92,17 +98,25 @@ impl Listeners {
             let pages: RequestHandler = Arc::new(move |request| {
                 handle_lifecycle_request(&request, &lifecycle, &handle, &shutdown)
             });
-            serve(&tasks, "lifecycle", listener, local.clone(), STARTUP_TIMEOUT * 2, pages);
+            serve(&tasks, "lifecycle", listener, local.clone(), STARTUP_TIMEOUT * 2, pages, None);
         }
         let remote = Connections::new(&tasks, "pod.connection");
         if let Some(address) = settings.ready {
             let (listener, handle) = (open("readiness", address)?, handle.clone());
             let pages: RequestHandler =
                 Arc::new(move |request| handle_readiness_request(&request, &handle));
-            serve(&tasks, "ready", listener, remote.clone(), READINESS_CONNECTION_TIMEOUT, pages);
+            serve(
+                &tasks,
+                "ready",
+                listener,
+                remote.clone(),
+                READINESS_CONNECTION_TIMEOUT,
+                pages,
+                None,
+            );
         }
         for exposed in settings.exposed {
-            exposed.open(&tasks, &remote)?;
+            exposed.open(&tasks, &remote, &settings.hook_clients)?;
         }
         Ok(Self { tasks, local })
     }
@@ -126,10 +140,20 @@ fn serve(
     connections: Connections,
     limit: Duration,
     pages: RequestHandler,
+    clients: Option<Arc<HookClients>>,
 ) {
     let slots = admin_http::connection_slots(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS);
     tasks.spawn_until_shutdown(name, async move {
-        match admin_http::serve(&listener, &connections, &slots, limit, pages).await {}
+        let serve = |mut accepted: Accepted<TcpStream>| {
+            let admits =
+                |it: &Arc<HookClients>| accepted.address.is_some_and(|peer| it.admits(peer.ip()));
+            // Close the connection, because kubelet takes any response for a successful hook.
+            if !clients.as_ref().is_none_or(admits) {
+                accepted.slot = None;
+            }
+            admin_http::serve_one(accepted, limit, Arc::clone(&pages))
+        };
+        match connections.accept(&listener, &slots, serve).await {}
     });
 }
 

@@ -23,7 +23,7 @@ use std::{
 
 use lictor_api::{
     mesh::v1::ReportedProblem,
-    traffic::{MAX_SERIES_PER_REPORT, v1},
+    traffic::{MAX_SERIES_PER_REPORT, MAX_UNDECLARED_PORTS, v1},
 };
 use tokio::sync::Notify;
 
@@ -52,6 +52,8 @@ struct Counters {
     /// Each open connection holds a reference to its key. A report removes the unused keys.
     open: Mutex<BTreeSet<Arc<SeriesKey>>>,
     waits: Waits,
+    /// The ports that callers have used since the last report, and that the pod does not declare.
+    undeclared_ports: Mutex<BTreeSet<u16>>,
 }
 
 /// Counts a TCP connection as open until it is dropped.
@@ -91,6 +93,17 @@ impl Traffic {
     /// Counts a call, unless its peer is not a valid service name.
     pub(crate) fn count_call(&self, labels: &Labels<&str>, hint: &SeriesHint, call: Call) {
         self.counters.count(&labels.with_linked_service(&self.linked_service), hint, call);
+    }
+
+    pub(crate) fn note_undeclared_port(&self, port: u16) {
+        let mut ports = lock(&self.counters.undeclared_ports);
+        if ports.len() < MAX_UNDECLARED_PORTS {
+            ports.insert(port);
+        }
+    }
+
+    pub(crate) fn take_undeclared_ports(&self) -> Vec<u32> {
+        mem::take(&mut *lock(&self.counters.undeclared_ports)).into_iter().map(u32::from).collect()
     }
 
     /// Returns the waiting calls of a pair.

@@ -200,6 +200,11 @@ pub const ENV_PLAINTEXT_PORT: &str = "LICTOR_PLAINTEXT_PORT";
 pub const REDIRECTING_USER: u32 = 5995;
 /// Variable that makes a transparent pod's application see its own address instead of its callers'.
 pub const ENV_HIDE_CALLER_ADDRESS: &str = "LICTOR_HIDE_CALLER_ADDRESS";
+/// Variable with the clients that may call a pod's HTTP hooks, separated by commas. See
+/// [`HookSource`](crate::pod_relay::HookSource).
+pub const ENV_HOOK_SOURCES: &str = "LICTOR_HOOK_SOURCES";
+/// Variable with the address of a pod's node. It is set only with [`ENV_HOOK_SOURCES`].
+pub const ENV_NODE_IP: &str = "LICTOR_NODE_IP";
 /// A pod's rules redirect UDP datagrams for this loopback address to the same port of 127.0.0.1.
 /// An unprivileged container uses this to check that the CNI plugin has installed the rules.
 pub const RULES_CHECK_ADDRESS: std::net::SocketAddrV4 =

@@ -4,6 +4,7 @@
 //! fields are ignored, so old sidecars work with new servers.
 
 pub mod pacing;
+mod protected_addresses;
 pub mod saved;
 
 use std::time::Duration;

@@ -1,9 +1,11 @@
 //! The probes and lifecycle hooks that a sidecar relays for kubelet. The webhook writes them as a
 //! JSON array into the sidecar's variable [`ENV_RELAYS`](crate::contract::ENV_RELAYS).
 
+use std::{fmt, str::FromStr};
+
 use serde::{Deserialize, Serialize};
 
-use crate::types::is_default;
+use crate::{network::Network, types::is_default};
 
 /// The request header in which kubelet sends [`HttpRelay::hook_token`].
 pub const HOOK_TOKEN_HEADER: &str = "x-lictor-hook-token";
@@ -51,4 +53,45 @@ pub struct HttpRelay {
     /// that it can read the pod's spec.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hook_token: Option<String>,
+}
+
+/// A client that may call a pod's HTTP hooks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub enum HookSource {
+    /// The node's address and the pod's default gateways. Most CNI plugins give kubelet one of them.
+    Node,
+    Network(Network),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is neither \"node\" nor a network such as 10.0.0.0/8")]
+pub struct InvalidHookSource(String);
+
+impl FromStr for HookSource {
+    type Err = InvalidHookSource;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "node" => Ok(Self::Node),
+            _ => text.parse().map(Self::Network).map_err(|_| InvalidHookSource(text.to_owned())),
+        }
+    }
+}
+
+impl TryFrom<String> for HookSource {
+    type Error = InvalidHookSource;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+impl fmt::Display for HookSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Node => f.write_str("node"),
+            Self::Network(network) => network.fmt(f),
+        }
+    }
 }

@@ -253,7 +253,6 @@ impl Running {
             reloaded: watch::Sender::default(),
             audit,
             violations: <_>::default(),
-            violation_reports: <_>::default(),
             saved_proxy_defaults: <_>::default(),
         });
         let background = BackgroundTasks { agent, routes, tasks, cluster };
@@ -412,6 +411,7 @@ async fn start_server(
         server,
         authority,
         compile_cache: Arc::new(CompileCache::new(rand::random())),
+        protected_addresses: Arc::default(),
         remote_services,
         initial_tokens,
         replication,

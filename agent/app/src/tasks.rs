@@ -228,6 +228,12 @@ impl BackgroundTasks {
                 cache.evict_unused();
             }
         });
+        let (publisher, store) = (role.protected_addresses.clone(), agent.store.clone());
+        // Safe to restart after a panic: the task finds all addresses again.
+        self.tasks.restart_until_shutdown("mesh.protected_addresses", move || {
+            let (publisher, store) = (publisher.clone(), store.clone());
+            async move { publisher.run(store).await }
+        });
         let remote_services = role.remote_services.clone();
         // Safe to restart after a panic: the task reads the resolvers again.
         self.tasks.restart_until_shutdown("mesh.remote_services", move || {
@@ -347,7 +353,9 @@ impl BackgroundTasks {
             self.spawn_restartable("violation_reports", move |until| {
                 let agent = agent.clone();
                 async move {
-                    until.run_until_cancelled(agent.violation_reports.send(&agent.forwarder)).await;
+                    until
+                        .run_until_cancelled(agent.violations.reports.send(&agent.forwarder))
+                        .await;
                 }
             });
         }

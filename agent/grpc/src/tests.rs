@@ -443,12 +443,23 @@ pub(super) async fn register_pod(shared: &Agent) {
                 "Service":{{"Kind":"{kind}","ID":"{id}","Service":"{service}","Port":20000,
                     "Meta":{{"pod-uid":"u-1","pod-name":"web-0","k8s-namespace":"shop",
                         "managed-by":"lictor-operator","k8s-cluster":"east"}},
-                    "Proxy":{{"DestinationServiceName":"web",
-                        "DestinationServiceID":"web-0-web"}}}}}}"#
+                    "Proxy":{{"DestinationServiceName":"web", "DestinationServiceID":"web-0-web",
+                        "Config":{{"lictor_pod":{{"transparent":true}}}}}}}}}}"#
         );
         let request = wire::from_slice(json.as_bytes()).unwrap();
         shared.server().unwrap().propose(Command::Register(Box::new(request))).await.unwrap();
     }
+}
+
+/// Registers the proxy of a pod at 10.1.0.9, in the same Kubernetes cluster as [`pod`].
+pub(super) async fn register_east_pod(shared: &Agent, service: &str, port: u16) {
+    let request = serde_json::json!({"Node": "n2-virtual", "Address": "10.0.0.2", "Service": {
+        "Kind": "connect-proxy", "ID": "q", "Service": "q", "Address": "10.1.0.9", "Port": 20000,
+        "Meta": {"pod-uid": "u-2", "k8s-cluster": "east"},
+        "Proxy": {"DestinationServiceName": service, "LocalServicePort": port,
+            "Config": {"lictor_pod": {}}}}});
+    let request = wire::from_slice(request.to_string().as_bytes()).unwrap();
+    shared.server().unwrap().propose(Command::Register(Box::new(request))).await.unwrap();
 }
 
 #[tokio::test]

@@ -9,12 +9,14 @@
 //!
 //! INVARIANT: responses are never logged, because those of a gateway contain private keys.
 
+mod protected_addresses;
+
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
     default_policy::DefaultPolicy,
-    mesh::v1::{WatchRequest, gateway_certificate::Source},
+    mesh::v1::{WatchRequest, WatchResponse, gateway_certificate::Source},
     types::{acl::HIDDEN_SECRET, catalog::ServiceKind, revocation::TokenProxy, security::Rule},
 };
 use lictor_cluster::{
@@ -42,6 +44,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+use self::protected_addresses::AddressUpdates;
 use super::{
     ResponseStream,
     admission::not_a_server,
@@ -91,16 +94,59 @@ pub(super) struct Compiled {
 struct MeshUpdates {
     watch: Box<Watch>,
     encoder: DeltaEncoder,
+    /// Set for a transparent pod after its snapshot.
+    addresses: Option<Box<AddressUpdates>>,
+    /// The index of the last update, or `None` before the snapshot.
+    sent_index: Option<u64>,
 }
 
 impl MeshUpdates {
     fn new(watch: Box<Watch>) -> Box<Self> {
-        Box::new(Self { encoder: DeltaEncoder::new(watch.cache.clone()), watch })
+        let encoder = DeltaEncoder::new(watch.cache.clone());
+        Box::new(Self { encoder, watch, addresses: None, sent_index: None })
     }
 
     async fn next(&mut self) -> Result<EncodedWatchResponse, Status> {
-        let encode = |it: Compiled| self.encoder.encode(it.config, it.upstreams, it.index);
-        self.watch.next(encode).await
+        loop {
+            let encode = |it: Compiled| {
+                Some((self.encoder.encode(it.config, it.upstreams, it.index)?, it.index))
+            };
+            tokio::select! {
+                biased;
+                next = self.watch.next(encode) => {
+                    let (update, index) = next?;
+                    return Ok(self.add_addresses(update, index));
+                }
+                Some(()) = async { self.addresses.as_mut()?.changed().await; Some(()) } => {}
+            }
+            self.watch.authorize()?;
+            let Some(addresses) = &mut self.addresses else { continue };
+            let (agent, target) = (&self.watch.agent, &self.watch.target);
+            if target.awaits_rebuild(agent, &agent.store.snapshot(), &mut WatchSet::default()) {
+                addresses.defer();
+                continue;
+            }
+            let changes = addresses.take_changes();
+            if changes.changes_protected_addresses() {
+                let index = self.sent_index.unwrap_or_default();
+                return Ok(WatchResponse { index, ..changes }.into());
+            }
+        }
+    }
+
+    /// The snapshot includes the addresses, so that no connection can precede them.
+    fn add_addresses(
+        &mut self,
+        mut update: EncodedWatchResponse,
+        index: u64,
+    ) -> EncodedWatchResponse {
+        if self.sent_index.replace(index).is_none() {
+            self.addresses = AddressUpdates::of(&self.watch.agent, &self.watch.target);
+        }
+        if let Some(addresses) = &mut self.addresses {
+            update.merge(&addresses.take_changes());
+        }
+        update
     }
 }
 

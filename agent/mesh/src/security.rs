@@ -9,6 +9,7 @@ mod direct_addresses;
 mod entries;
 pub mod links;
 mod names;
+pub mod protected_addresses;
 pub(crate) mod settings;
 pub mod stored;
 pub(crate) mod subset_share;

@@ -33,6 +33,11 @@ impl EncodedWatchResponse {
     pub fn to_message(&self) -> Result<v1::WatchResponse, prost::DecodeError> {
         v1::WatchResponse::decode(&*self.0)
     }
+
+    /// Adds the fields that are set in `other`.
+    pub fn merge(&mut self, other: &v1::WatchResponse) {
+        self.0.extend(other.encode_to_vec());
+    }
 }
 
 impl From<v1::WatchResponse> for EncodedWatchResponse {

@@ -50,11 +50,11 @@ pub mod events;
 pub mod gauges;
 mod kubernetes;
 pub mod pools;
+pub mod protected_addresses;
 mod rebuild;
 pub mod response_cache;
 mod security_profile;
 pub mod security_warnings;
-pub mod violation_reports;
 pub mod violations;
 
 pub use pools::{PoolError, Pools};
@@ -103,7 +103,6 @@ pub struct Agent {
     pub reloaded: watch::Sender<()>,
     pub audit: AuditLog,
     pub violations: violations::Violations,
-    pub violation_reports: violation_reports::ViolationReports,
     /// The JSON of the entry that a client agent last read for a connected Envoy.
     pub saved_proxy_defaults: ArcSwapOption<Vec<u8>>,
     pub tickets: tickets::Tickets,
@@ -117,6 +116,7 @@ pub struct ServerRole {
     pub authority: Arc<MeshCa>,
     /// The parts of proxy configurations that all streams share.
     pub compile_cache: Arc<CompileCache>,
+    pub protected_addresses: Arc<protected_addresses::Publisher>,
     /// The subscriptions to mesh endpoints in other datacenters.
     pub remote_services: Arc<RemoteServices>,
     pub rebuild: Arc<RebuildMonitor>,

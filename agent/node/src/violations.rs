@@ -1,6 +1,8 @@
 //! Refuses the requests that break an enforced rule of the security profile. Also remembers those
 //! that break any rule, for `lictor doctor -security`.
 
+mod reports;
+
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -10,6 +12,8 @@ use std::{
 use lictor_api::types::security::Violation;
 use lictor_core::acl::{Caller, PermissionDenied, Principal};
 use lictor_telemetry::metrics::SECURITY_VIOLATIONS;
+
+pub use self::reports::ViolationReports;
 
 /// The default lifetime of a certificate, so each running proxy makes a request within it.
 const RETENTION: Duration = Duration::from_secs(72 * 3600);
@@ -21,12 +25,17 @@ type ByCaller = BTreeMap<String, Vec<(Instant, Violation)>>;
 
 pub struct Violations {
     by_caller: Mutex<ByCaller>,
+    /// The calls that the sidecars of each service have reported. They displace no request.
+    by_service: Mutex<ByCaller>,
     started: Instant,
+    /// A client agent's queue for the servers.
+    pub reports: ViolationReports,
 }
 
 impl Default for Violations {
     fn default() -> Self {
-        Self { by_caller: Mutex::default(), started: Instant::now() }
+        let (by_caller, by_service, reports) = Default::default();
+        Self { by_caller, by_service, started: Instant::now(), reports }
     }
 }
 
@@ -51,43 +60,64 @@ impl Violations {
             Principal::Token(accessor) => format!("the token {accessor}"),
             _ => "a caller without a token".to_owned(),
         };
-        let mut all = self.lock();
-        let own = all.entry(caller).or_default();
-        own.retain(|(_, it)| {
-            (&it.rule, &it.service) != (&violation.rule, &violation.service)
-                || it.service.is_empty() && it.problem != violation.problem
+        insert(&self.by_caller, caller, violation, |old, new| {
+            (&old.rule, &old.service) == (&new.rule, &new.service)
+                && (!old.service.is_empty() || old.problem == new.problem)
         });
-        own.drain(..own.len().saturating_sub(MAX_PER_CALLER - 1));
-        own.push((Instant::now(), violation));
-        if all.len() > MAX_CALLERS {
-            let oldest = all.values().filter_map(|it| Some(it.last()?.0)).min();
-            all.retain(|_, it| it.last().map(|last| last.0) != oldest);
-        }
+    }
+
+    /// Records a call that a sidecar of `service` has seen. That sidecar enforces the rule.
+    pub fn observe(&self, service: &str, violation: Violation) {
+        let result = if violation.is_enforced { "refused" } else { "accepted" };
+        SECURITY_VIOLATIONS.with(&[&violation.rule, result]).increment();
+        insert(&self.by_service, service.to_owned(), violation, |old, new| {
+            old.problem == new.problem
+        });
     }
 
     /// Accessor IDs need `acl:read`, so the texts have them only with `names_tokens`.
     pub fn recent(&self, names_tokens: bool) -> Vec<Violation> {
         let mut recent = Vec::new();
-        for (caller, own) in &*self.lock() {
+        for (caller, own) in &*lock(&self.by_caller) {
             let caller = if names_tokens { caller } else { "a caller" };
-            recent.extend(own.iter().filter(|it| it.0.elapsed() < RETENTION).map(|(at, it)| {
-                Violation {
-                    problem: format!("request of {caller}: {}", it.problem),
-                    age_seconds: Some(at.elapsed().as_secs()),
-                    ..it.clone()
-                }
+            recent.extend(unexpired(own).map(|it| Violation {
+                problem: format!("request of {caller}: {}", it.problem),
+                ..it
             }));
         }
+        recent.extend(lock(&self.by_service).values().flat_map(|own| unexpired(own)));
         recent
     }
 
     pub fn observed_time(&self) -> Duration {
         self.started.elapsed().min(RETENTION)
     }
+}
 
-    fn lock(&self) -> MutexGuard<'_, ByCaller> {
-        self.by_caller.lock().unwrap_or_else(PoisonError::into_inner)
+fn insert(
+    all: &Mutex<ByCaller>,
+    caller: String,
+    violation: Violation,
+    is_repeated: fn(&Violation, &Violation) -> bool,
+) {
+    let mut all = lock(all);
+    let own = all.entry(caller).or_default();
+    own.retain(|(_, it)| !is_repeated(it, &violation));
+    own.drain(..own.len().saturating_sub(MAX_PER_CALLER - 1));
+    own.push((Instant::now(), violation));
+    if all.len() > MAX_CALLERS {
+        let oldest = all.values().filter_map(|it| Some(it.last()?.0)).min();
+        all.retain(|_, it| it.last().map(|last| last.0) != oldest);
     }
+}
+
+fn unexpired(records: &[(Instant, Violation)]) -> impl Iterator<Item = Violation> {
+    let records = records.iter().filter(|(at, _)| at.elapsed() < RETENTION);
+    records.map(|(at, it)| Violation { age_seconds: Some(at.elapsed().as_secs()), ..it.clone() })
+}
+
+fn lock(all: &Mutex<ByCaller>) -> MutexGuard<'_, ByCaller> {
+    all.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -76,6 +76,9 @@
 {{- if eq (toString $inject.transparentProxy.defaultCallerAddress) "false" }}
 {{- $_ := set $sidecar.transparentProxy "callerAddress" false }}
 {{- end }}
+{{- with $inject.hookSources }}
+{{- $_ := set $sidecar "hookSources" . }}
+{{- end }}
 {{- if include "lictor.isStrict" . }}
 {{- $_ := set $config "requireSecurityRecords" true }}
 {{- end }}

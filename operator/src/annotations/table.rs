@@ -106,6 +106,8 @@ pub const PODS: &[Annotation] = &[
     pod_annotation("probe-localhost", "true", "false",
         "whether kubelet's probes and hooks go through the sidecar, for applications that listen \
          on 127.0.0.1"),
+    pod_annotation("hook-sources", "node,10.244.0.2", "the chart's `connectInject.hookSources`",
+        "the clients that may call the pod's [HTTP hooks](inject.md#probes-and-hooks)"),
     pod_annotation("transparent-proxy", "true",
         "the namespace's label, otherwise the chart's \
          `connectInject.transparentProxy.defaultEnabled`",

@@ -85,6 +85,7 @@ impl Default for Sidecar {
             metrics: Metrics::default(),
             lifecycle: Lifecycle::default(),
             transparent_proxy: TransparentProxy::default(),
+            hook_sources: Vec::new(),
             startup_failure_seconds: 600,
             liveness_failure_seconds: 0,
             concurrency: 0,

@@ -13,11 +13,13 @@ use lictor_api::{
     contract::{
         ANNOTATION_SERVICE, ANNOTATION_SERVICES, ENV_DRAIN, ENV_DRAIN_LISTENERS,
         ENV_GRACEFUL_SHUTDOWN_PATH, ENV_GRACEFUL_STARTUP_PATH, ENV_HIDE_CALLER_ADDRESS,
-        ENV_IGNORE_CONSUL_ANNOTATIONS, ENV_LIFECYCLE, ENV_LOG_JSON, ENV_LOG_LEVEL, ENV_METRICS,
-        ENV_METRICS_MERGE, ENV_METRICS_PATH, ENV_OPTIONAL_IDENTITY, ENV_POD_UID, ENV_POST_QUANTUM,
-        ENV_READY, ENV_SERVER_NAME, ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT,
-        POD_FILES, POD_STATE, REDIRECTED_PORT, REDIRECTING_USER,
+        ENV_HOOK_SOURCES, ENV_IGNORE_CONSUL_ANNOTATIONS, ENV_LIFECYCLE, ENV_LOG_JSON,
+        ENV_LOG_LEVEL, ENV_METRICS, ENV_METRICS_MERGE, ENV_METRICS_PATH, ENV_NODE_IP,
+        ENV_OPTIONAL_IDENTITY, ENV_POD_UID, ENV_POST_QUANTUM, ENV_READY, ENV_SERVER_NAME,
+        ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT, POD_FILES, POD_STATE,
+        REDIRECTED_PORT, REDIRECTING_USER,
     },
+    pod_relay::HookSource,
     proxy_config::Place,
     upstream::Upstream,
 };
@@ -52,6 +54,7 @@ const PROBE_PERIOD_SECONDS: u32 = 10;
 /// rejected as mistakes.
 const MAX_SECONDS: u32 = 86_400;
 const CALLER_ADDRESS_ANNOTATION: &str = "transparent-proxy-caller-address";
+const HOOK_SOURCES_ANNOTATION: &str = "hook-sources";
 const GRACE_PERIOD_ANNOTATION: &str = "sidecar-proxy-lifecycle-shutdown-grace-period-seconds";
 
 /// Inputs to injection other than the pod and the chart's settings.
@@ -138,6 +141,7 @@ pub fn sidecar(
     if transparent.enabled && !transparent.caller_address {
         env.push((ENV_HIDE_CALLER_ADDRESS, "true".to_owned()));
     }
+    env.extend(hook_sources_variable(&settings));
     let spec = pod.spec.as_ref();
     let mut container = json!({
         "name": SIDECAR,
@@ -272,6 +276,12 @@ fn apply_annotations(
 
     let shows_callers = boolean(CALLER_ADDRESS_ANNOTATION)?;
     override_setting(&mut sidecar.transparent_proxy.caller_address, shows_callers);
+    annotations::check_spelling(pairs, HOOK_SOURCES_ANNOTATION)?;
+    let expected = "a list of \"node\" and networks such as 10.0.0.0/8";
+    let sources = annotations::parse(pairs, HOOK_SOURCES_ANNOTATION, expected, |text| {
+        text.split(',').map(|item| item.trim().parse().ok()).collect()
+    })?;
+    override_setting(&mut sidecar.hook_sources, sources);
 
     let metrics = &mut sidecar.metrics;
     override_setting(&mut metrics.enabled, boolean("enable-metrics")?);
@@ -384,6 +394,11 @@ fn non_default_variables(sidecar: &config::Sidecar) -> Vec<(&'static str, String
     values.filter(|(value, plain)| value != plain).map(|(value, _)| value).collect()
 }
 
+fn hook_sources_variable(sidecar: &config::Sidecar) -> Option<(&'static str, String)> {
+    let sources = Vec::from_iter(sidecar.hook_sources.iter().map(HookSource::to_string));
+    (!sources.is_empty()).then(|| (ENV_HOOK_SOURCES, sources.join(",")))
+}
+
 /// Returns the variable that enables the endpoint of [`ready_action`].
 pub(super) fn ready_variable() -> (&'static str, String) {
     (ENV_READY, SocketAddr::new(UNSPECIFIED_ADDRESS, READY_PORT).to_string())
@@ -418,8 +433,10 @@ pub(super) fn container_env(
         ("POD_IP", "status.podIP"),
         ("NODE_NAME", "spec.nodeName"),
     ];
+    let needs_node = more.iter().any(|(name, _)| *name == ENV_HOOK_SOURCES);
     let of_pod = of_pod
         .into_iter()
+        .chain(needs_node.then_some((ENV_NODE_IP, "status.hostIP")))
         .map(|(name, path)| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}));
     let servers =
         [(ENV_SERVERS, servers.to_owned()), (ENV_SERVER_NAME, config.servers.name.clone())];

@@ -47,7 +47,12 @@ pub(crate) async fn serve(
     connections.accept(listener, slots, serve).await
 }
 
-async fn serve_one(accepted: Accepted<TcpStream>, limit: Duration, pages: RequestHandler) {
+/// Closes a connection without a slot at once.
+pub(crate) async fn serve_one(
+    accepted: Accepted<TcpStream>,
+    limit: Duration,
+    pages: RequestHandler,
+) {
     let Accepted { stream, slot: Some(_slot), .. } = accepted else { return };
     let service = service_fn(|request: Request<Incoming>| {
         let page = pages(request.into_parts().0);

@@ -13,8 +13,9 @@
 //! [`STALE_REJECTION_PERIOD`].
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     mem,
+    net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -65,6 +66,8 @@ pub(crate) struct Snapshot {
     pub(crate) routes: Arc<BTreeMap<String, Arc<Routes>>>,
     /// The groups of endpoints that the routes refer to, by cluster ID.
     pub(crate) clusters: BTreeMap<String, Arc<Target>>,
+    /// The addresses of the mesh that are never dialed without mTLS.
+    pub(crate) protected_addresses: Arc<BTreeSet<SocketAddr>>,
     /// `None` for a sidecar.
     pub(crate) gateway: Option<Arc<v1::Gateway>>,
     /// The routes of a gateway.
@@ -147,6 +150,9 @@ impl Snapshot {
             self.policy = Some(Arc::new(Policy::without_rules(false)));
         }
         self.index = message.index;
+        if message.changes_protected_addresses() {
+            message.apply_protected_addresses(Arc::make_mut(&mut self.protected_addresses));
+        }
         if let Some(roots) = message.roots {
             match Roots::try_from(roots) {
                 Ok(roots) => self.roots = Some(Arc::new(roots)),

@@ -1,15 +1,19 @@
 //! Flags for the listeners that only Kubernetes pods need. The injection webhook sets the
 //! corresponding environment variables when a pod's annotations override the defaults.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    sync::Arc,
+};
 
 use clap::Args;
 use lictor_api::contract::{
     ENV_EXPOSE, ENV_GRACEFUL_SHUTDOWN_PATH, ENV_GRACEFUL_STARTUP_PATH, ENV_HIDE_CALLER_ADDRESS,
-    ENV_IGNORE_CONSUL_ANNOTATIONS, ENV_LIFECYCLE, ENV_READY, ENV_RELAYS,
+    ENV_HOOK_SOURCES, ENV_IGNORE_CONSUL_ANNOTATIONS, ENV_LIFECYCLE, ENV_NODE_IP, ENV_READY,
+    ENV_RELAYS,
 };
-use lictor_api::pod_relay::Relay;
-use lictor_sidecar::pod::{Exposed, Lifecycle, Settings};
+use lictor_api::pod_relay::{HookSource, Relay};
+use lictor_sidecar::pod::{Exposed, Lifecycle, Settings, hook_clients::HookClients};
 
 /// Default address in a pod of the HTTP listener through which the application waits for its
 /// sidecar or shuts it down.
@@ -50,6 +54,13 @@ pub(super) struct PodFlags {
     /// The probes and hooks to relay for kubelet, as the JSON that the injection webhook writes
     #[arg(long, env = ENV_RELAYS, value_name = "JSON", value_parser = parse_relays, hide_env_values = true)]
     relays: Option<Relays>,
+    /// Clients that may call the relayed hooks: a network, or "node" for --node-ip and the default
+    /// gateways; repeatable [default: all]
+    #[arg(long, env = ENV_HOOK_SOURCES, value_name = "CIDR", value_delimiter = ',')]
+    hook_sources: Vec<HookSource>,
+    /// Address of the pod's node, for --hook-sources
+    #[arg(long, env = ENV_NODE_IP, value_name = "IP")]
+    node_ip: Option<IpAddr>,
     /// In a transparent pod, connect to the application from the pod's address instead of the
     /// caller's
     #[arg(long, env = ENV_HIDE_CALLER_ADDRESS)]
@@ -78,7 +89,8 @@ impl PodFlags {
         let (Relays(relays), mut exposed) = (self.relays.unwrap_or_default(), self.expose);
         exposed.retain(|it| relays.iter().all(|relay| relay.listen != it.port()));
         exposed.extend(relays.into_iter().map(Exposed::from));
-        Settings { lifecycle, ready: self.ready, exposed }
+        let hook_clients = Arc::new(HookClients::new(self.hook_sources, self.node_ip));
+        Settings { lifecycle, ready: self.ready, exposed, hook_clients }
     }
 }
 

@@ -9,7 +9,7 @@
 mod pools;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{Arc, Mutex, Once, PoisonError},
@@ -46,7 +46,6 @@ const IPV6_POD_SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 6);
 /// Maximum number of ports with a circuit breaker. Clients choose the ports, so the number needs a
 /// limit.
 const MAX_CIRCUIT_BREAKERS: usize = 256;
-const MAX_LOGGED_PORTS: usize = 64;
 
 /// The local application of one proxy.
 #[derive(Debug)]
@@ -57,7 +56,6 @@ pub(super) struct Application {
     fixed: Option<SocketAddr>,
     /// A circuit breaker for each port, so that one unresponsive port does not block the others.
     breakers: Mutex<BTreeMap<u16, AppCircuitBreaker>>,
-    logged_undeclared_ports: Mutex<BTreeSet<u16>>,
     pools: Pools,
     pub(super) hides_callers: bool,
     caller_dialer: CallerDialer,
@@ -93,7 +91,6 @@ impl Application {
             state,
             fixed,
             breakers: Mutex::default(),
-            logged_undeclared_ports: Mutex::default(),
             pools: Pools::default(),
             hides_callers: false,
             caller_dialer: CallerDialer::default(),
@@ -145,27 +142,25 @@ impl Application {
         caller: IpAddr,
     ) -> Result<Connected, Outcome> {
         let proxy = self.state.snapshot.borrow().proxy.clone().unwrap_or_default();
-        let plan = build_dial_plan(&proxy, self.fixed, port)?;
+        let plan = build_dial_plan(&proxy, self.fixed, port)
+            .inspect_err(|_| self.report_if_undeclared(&proxy, port))?;
         if proxy.pod.is_some() {
             self.refuse_upstream_port(plan.port)?;
         }
         let connected = self.dial(&plan, &proxy, caller).await?;
-        self.log_undeclared_port(&proxy, plan.port);
+        self.report_if_undeclared(&proxy, port);
         Ok(connected)
     }
 
-    /// The servers do not see target ports, so only this log shows what the strict profile refuses.
-    fn log_undeclared_port(&self, proxy: &v1::Proxy, port: u16) {
-        let declared = proxy.pod.as_ref().and_then(|pod| pod.declared_ports.as_ref());
-        if port == self.default_port(proxy)
-            || declared.is_none_or(|it| it.ports.contains(&port.into()))
+    /// The servers do not see target ports, so they need this report for the rule `declared-ports`.
+    fn report_if_undeclared(&self, proxy: &v1::Proxy, port: Option<u16>) {
+        let Some((pod, port)) = proxy.pod.as_ref().zip(port) else { return };
+        let is_own = !pod.default_port_only && !pod.foreign_ports.contains(&port.into());
+        if is_own
+            && port != self.default_port(proxy)
+            && pod.declared_ports.as_ref().is_some_and(|it| !it.ports.contains(&port.into()))
         {
-            return;
-        }
-        let mut logged =
-            self.logged_undeclared_ports.lock().unwrap_or_else(PoisonError::into_inner);
-        if logged.len() < MAX_LOGGED_PORTS && logged.insert(port) {
-            tracing::info!(port, "the security rule declared-ports would refuse this port");
+            self.state.traffic.note_undeclared_port(port);
         }
     }
 
@@ -346,7 +341,7 @@ fn build_dial_plan(
         }
         let enforced = pod.declared_ports.as_ref().filter(|it| it.enforced);
         if enforced.is_some_and(|it| !it.ports.contains(&port.into())) {
-            let reason = cite_rule("the pod does not declare it", Rule::DeclaredPorts);
+            let reason = Rule::DeclaredPorts.cite("the pod does not declare it");
             return Err(port_refused_outcome(port, &reason));
         }
         let second = pod.service_ports.contains(&port.into()).then(|| loopback(address));
@@ -369,13 +364,9 @@ fn build_dial_plan(
 fn describe_dial_error(error: &DialError, proxy: &v1::Proxy, port: u16) -> String {
     let reason = chain(error);
     if proxy.pod.as_ref().is_some_and(|pod| pod.pod_ip_only_ports.contains(&port.into())) {
-        return cite_rule(&format!("{reason}; {LOOPBACK} was not tried"), Rule::LoopbackPorts);
+        return Rule::LoopbackPorts.cite(&format!("{reason}; {LOOPBACK} was not tried"));
     }
     reason
-}
-
-fn cite_rule(problem: &str, rule: Rule) -> String {
-    format!("{problem} (security rule {}): {}", rule.name(), rule.fix())
 }
 
 fn port_refused_outcome(port: u16, reason: &str) -> Outcome {

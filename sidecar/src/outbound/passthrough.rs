@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, net::SocketAddr, time::Duration};
 
-use lictor_api::error::chain;
+use lictor_api::{error::chain, types::security::Rule};
 use lictor_copy::bidirectional;
 use socket2::SockRef;
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
@@ -36,6 +36,33 @@ impl Outbound {
              (MeshDestinationsOnly)"
         );
         Err(Outcome::because(Class::Denied, reason))
+    }
+
+    /// Fails if `to`, which has no usable route, is a protected address of the mesh.
+    pub(super) fn check_fallback(&self, to: SocketAddr) -> Result<(), Outcome> {
+        let canonical = SocketAddr::new(to.ip().to_canonical(), to.port());
+        if !self.cluster.state.snapshot.borrow().protected_addresses.contains(&canonical) {
+            return Ok(());
+        }
+        let problem = format!("{to} belongs to the mesh, and this pod has no route to it");
+        Err(Outcome::because(Class::Denied, Rule::PlaintextFallback.cite(&problem)))
+    }
+
+    /// Like [`Self::pass_through`], after [`Self::check_fallback`].
+    pub(super) async fn fall_back(
+        &self,
+        application: &mut TcpStream,
+        to: SocketAddr,
+        early_data: &[u8],
+        record: &mut Record,
+    ) -> Outcome {
+        let Err(refused) = self.check_fallback(to) else {
+            return self.pass_through(application, to, early_data, record).await;
+        };
+        record.dst_addr = Some(to);
+        // The servers then name the destination.
+        record.set_plaintext(to);
+        refused
     }
 
     /// Connects to `to`, and copies until both directions have ended. `early_data` holds the bytes

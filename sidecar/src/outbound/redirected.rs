@@ -4,7 +4,7 @@
 //! The kernel reports each connection's original destination (see [`crate::redirect`] for the
 //! rules), and [`super::routes`] maps it to an upstream. Without a route, [`hosts`] may select a
 //! destination behind a terminating gateway. Other connections are passed through, unless the mesh
-//! forbids that.
+//! forbids that or the servers list the address as one of the mesh.
 //!
 //! As in Envoy, the port stays closed until the servers have sent the routes. Otherwise mesh
 //! traffic would leave unencrypted, and forbidden destinations would be reachable.

@@ -3,7 +3,7 @@
 //! Any client in the cluster can reach these ports without a certificate.
 //!
 //! INVARIANT: the application gets only the requests that the pod's manifest declares, and a hook
-//! only from a client that knows its token. A client can learn only three things:
+//! only from an admitted client that knows its token. A client can learn only three things:
 //!
 //! - the status of a declared GET request, after the application's redirects on the same port;
 //! - whether a port of the application is open;
@@ -22,7 +22,7 @@ use lictor_api::pod_relay::{Relay, RelayAction};
 use lictor_runtime::{Tasks, accept::Connections};
 
 use self::{http_get::HttpGet, tcp::HealthChecks};
-use super::serve;
+use super::{hook_clients::HookClients, serve};
 use crate::{
     admin::{admin_http::RequestHandler, open},
     error::Error,
@@ -92,16 +92,22 @@ impl Exposed {
     ///
     /// # Errors
     /// The port is in use.
-    pub(super) fn open(self, tasks: &Tasks, connections: &Connections) -> Result<(), Error> {
+    pub(super) fn open(
+        self,
+        tasks: &Tasks,
+        connections: &Connections,
+        hook_clients: &Arc<HookClients>,
+    ) -> Result<(), Error> {
         let Self { port, application, action } = self;
         let address = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
         let connections = connections.clone();
         match action {
             Action::Http(get) => {
                 let (listener, limit) = (open("probe", address)?, get.timeout());
+                let clients = get.is_hook().then(|| Arc::clone(hook_clients));
                 let pages: RequestHandler =
                     Arc::new(move |request| get.relay(request, application));
-                serve(tasks, "probe", listener, connections, limit, pages);
+                serve(tasks, "probe", listener, connections, limit, pages, clients);
             }
             Action::Tcp(checks) => tasks.spawn_until_shutdown("probe", async move {
                 match tcp::mirror_port(address, application, Arc::new(checks), connections).await {}

@@ -160,6 +160,25 @@ async fn first_bytes_select_a_tcp_destination() {
 
 #[tokio::test]
 #[ignore = "needs root and ip"]
+async fn protected_address_on_the_port_of_a_destination_gets_no_plaintext() {
+    let machines = TestNamespaces::new();
+    let site = start_site("outside").await;
+    let setup = Destinations::start(&machines, site.address).await;
+    let to = setup.outside.address;
+    setup.pair.server.mesh.update_sidecar_config("visitor", |config| {
+        config.protected_addresses = vec![to.into()];
+    });
+    let request = async |host| get(&mut connect_as(APPLICATION_UID, to).unwrap(), host).await;
+    let is_refused = || async { request("other.localhost").await.starts_with("HTTP/1.1 403") };
+    eventually("the address is protected", is_refused).await;
+    let before = setup.outside.connections();
+    assert!(is_refused().await && !echoes(to, &client_hello("other.localhost")).await);
+    assert!(request("api.localhost").await.ends_with("linked\n"));
+    assert_eq!(setup.outside.connections(), before);
+}
+
+#[tokio::test]
+#[ignore = "needs root and ip"]
 async fn each_request_is_routed_by_its_host() {
     let machines = TestNamespaces::new();
     let site = start_site("outside").await;

@@ -14,7 +14,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use lictor_api::pod_relay::Relay;
 use lictor_sidecar::{
     Config,
-    pod::{Exposed, Lifecycle, Listeners, Settings},
+    pod::{Exposed, Lifecycle, Listeners, Settings, hook_clients::HookClients},
 };
 use serde_json::json;
 use tokio::{
@@ -81,18 +81,27 @@ async fn lifecycle_listener_requires_loopback() {
 /// Starts a sidecar that forwards kubelet probes to the URL `target`, and returns the address of
 /// its probe port. The sidecar cannot reach any server.
 fn start_probe_forwarder(target: &str) -> SocketAddr {
-    open_probe_port(format!("{}={target}", unused_port()).parse().unwrap())
+    open_probe_port(format!("{}={target}", unused_port()).parse().unwrap(), <_>::default())
 }
 
 /// Like [`start_probe_forwarder`], for a probe or hook as the webhook declares it.
-fn start_relay(application: SocketAddr, mut relay: serde_json::Value) -> SocketAddr {
-    (relay["listen"], relay["port"]) = (unused_port().into(), application.port().into());
-    open_probe_port(serde_json::from_value::<Relay>(relay).unwrap().into())
+fn start_relay(application: SocketAddr, relay: serde_json::Value) -> SocketAddr {
+    start_relay_for(application, relay, HookClients::default())
 }
 
-fn open_probe_port(exposed: Exposed) -> SocketAddr {
+fn start_relay_for(
+    application: SocketAddr,
+    mut relay: serde_json::Value,
+    clients: HookClients,
+) -> SocketAddr {
+    (relay["listen"], relay["port"]) = (unused_port().into(), application.port().into());
+    open_probe_port(serde_json::from_value::<Relay>(relay).unwrap().into(), clients)
+}
+
+fn open_probe_port(exposed: Exposed, clients: HookClients) -> SocketAddr {
     let port = exposed.port();
-    let settings = Settings { exposed: vec![exposed], ..Settings::default() };
+    let settings =
+        Settings { exposed: vec![exposed], hook_clients: clients.into(), ..Settings::default() };
     let sidecar = start(config(unused_address(), "web"));
     // The port stays open until the test's runtime shuts down.
     Listeners::open(settings, &sidecar.handle, &sidecar.stop).unwrap();
@@ -159,6 +168,27 @@ async fn hook_needs_its_token() {
     }
     let [head] = &app.request_heads()[..] else { panic!("only one request is relayed") };
     assert!(!head.contains("token"), "{head}");
+}
+
+#[tokio::test]
+async fn hook_sources_restrict_hooks_but_not_probes() {
+    let app = HttpApplication::start("HTTP/1.1 204 OK\r\n\r\n").await;
+    let line = "GET / HTTP/1.1\r\nx-lictor-hook-token: t\r\nprobe:";
+    for (source, node, token, is_relayed) in [
+        ("192.0.2.0/24", [127, 0, 0, 1], Some("t"), false),
+        ("node", [192, 0, 2, 1], Some("t"), false),
+        ("node", [127, 0, 0, 1], Some("t"), true),
+        ("127.0.0.0/8", [192, 0, 2, 1], Some("t"), true),
+        ("192.0.2.0/24", [192, 0, 2, 1], None, true),
+    ] {
+        let clients = HookClients::new(vec![source.parse().unwrap()], Some(node.into()));
+        let declared = json!({"type": "http", "target": "/", "hookToken": token});
+        let before = app.request_heads().len();
+        let response = request(start_relay_for(app.address, declared, clients), line).await;
+        let response = response.unwrap_or_default();
+        assert_eq!(!response.is_empty(), is_relayed, "{source} {node:?}: {response}");
+        assert_eq!(app.request_heads().len() - before, usize::from(is_relayed));
+    }
 }
 
 #[tokio::test]

@@ -180,11 +180,24 @@ async fn routes_virtual_ips_and_passes_through_other_traffic() {
         );
         eventually("that is counted", || async { closed("unsupported").await > before }).await;
     }
+    for server in &servers {
+        let routed = SocketAddr::from((nowhere, 80));
+        pair.server.mesh.update_sidecar_config("caller", |response| {
+            response.protected_addresses = vec![server.address.into(), routed.into()];
+        });
+        eventually("the address is refused", || async { !echoes(server.address).await }).await;
+        let before = server.connections();
+        assert!(!echoes(server.address).await && server.connections() == before);
+        assert!(echoes(routed).await, "a route takes precedence");
+    }
+    eventually("that is counted, too", || async { closed("denied").await > 0.0 }).await;
+    pair.server.mesh.update_sidecar_config("caller", |it| it.protected_addresses.clear());
+    eventually("the address is reached again", || echoes(servers[0].address)).await;
+
     pair.server.mesh.update_sidecar_config("caller", |response| {
         response.proxy.as_mut().unwrap().mesh_destinations_only = true;
     });
     eventually("only the mesh is reached", || async { !echoes(servers[0].address).await }).await;
-    eventually("that is counted, too", || async { closed("denied").await > 0.0 }).await;
 
     pair.server.mesh.update_sidecar_config("caller", |response| {
         let upstream = response.upstreams.iter_mut().find(|it| it.id == "called:virtual");

@@ -4,6 +4,7 @@
 //! address, where a relay leads back to the destination's sidecar.
 
 use std::{
+    collections::BTreeSet,
     io::ErrorKind,
     net::{IpAddr, Ipv4Addr, SocketAddr},
 };
@@ -118,6 +119,32 @@ impl Pods {
 async fn wait_for_response_from(to: impl Into<SocketAddr> + Copy, name: &str, from: IpAddr) {
     let expected = format!("{name} from {from}: hi");
     eventually(&expected, || async { call(to).await.as_ref() == Some(&expected) }).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and ip"]
+async fn undeclared_port_is_reported_whether_it_is_used_or_refused() {
+    let machines = TestNamespaces::new();
+    let pods = Pods::start_caller_and_destination(&machines).await;
+    let mesh = &pods.pair.server.mesh;
+    pods.add_service_port(80, pods.endpoint(pods.relay.address, pods.default_port));
+    pods.add_service_port(81, pods.endpoint(pods.relay.address, pods.second_port));
+    for enforced in [true, false] {
+        mesh.update_sidecar_config("db", |response| {
+            let pod = response.proxy.as_mut().unwrap().pod.as_mut().unwrap();
+            pod.declared_ports = Some(v1::DeclaredPorts { ports: Vec::new(), enforced });
+        });
+        let reports = &mesh.reports;
+        reports.collect("db").await;
+        let earlier = reports.received_from("db").len();
+        wait_for_response_from((CLUSTER_IP, 80), "default", machines.families[0].here).await;
+        let follows_rule = || async { call((CLUSTER_IP, 81)).await.is_none() == enforced };
+        eventually("the sidecar follows the rule", follows_rule).await;
+        reports.collect("db").await;
+        let received = reports.received_from("db").split_off(earlier);
+        let ports = received.into_iter().flat_map(|it| it.report.undeclared_ports);
+        assert_eq!(BTreeSet::from_iter(ports), [pods.second_port.into()].into(), "{enforced}");
+    }
 }
 
 #[tokio::test]

@@ -64,6 +64,7 @@ connectInject:
   consulAnnotations: false
   cluster: tokyo-1
   addK8SNamespaceSuffix: true
+  hookSources: [node, 10.244.0.2/32]
   transparentProxy: {defaultEnabled: true, defaultOverwriteProbes: false, defaultCallerAddress: false}
   metrics: {defaultEnableMerging: true, defaultPrometheusScrapePort: 9102, address: 127.0.0.1}
   sidecarProxy:

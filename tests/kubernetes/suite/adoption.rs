@@ -77,7 +77,7 @@ fn explain(cluster: &Cluster, caller: &str) -> Result<String, String> {
 pub(crate) fn refused_callers_have_names(cluster: &Cluster) {
     for (caller, logger, text) in [
         ("deployment/batch", "batch", "dst.inferred=api.NS"),
-        ("deployment/batch", "api", "src.inferred=batch.NS"),
+        ("deployment/batch", "batch", "plaintext-fallback"),
         ("visitor", "api", "src.inferred=NS/visitor"),
     ] {
         wait_for_text(text, || {
@@ -96,6 +96,9 @@ pub(crate) fn refused_callers_have_names(cluster: &Cluster) {
         });
     }
     wait_for_text("~batch.NS api.NS - plaintext", || cluster.lictor(&["top", "-once"]));
+    wait_for_text("refused: \"batch.NS\" called \"api.NS\" without a route", || {
+        Ok(cluster.lictor(&["doctor", "-security"]).unwrap_or_else(|output| output))
+    });
     let suggest = |flag| cluster.lictor(&["intention", "suggest", flag]);
     wait_for_text("batch.NS", || suggest("-include-denied"));
     assert_eq!(suggest("-format=hcl").as_deref(), Ok(""), "a refused caller needs the flag");

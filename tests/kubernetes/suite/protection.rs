@@ -69,11 +69,21 @@ pub(crate) fn probes_and_hooks_open_no_port(cluster: &Cluster) {
     for port in [8080, 8443, 9090] {
         cluster.assert_refuses_plaintext(&format!("{address}:{port}"));
     }
-    for (relay, path) in [(20800, "drain"), (20400, "drain"), (20400, "who")] {
+    for path in ["drain", "who"] {
         let response =
-            cluster.client(&format!("timeout 8 wget -qO- http://{address}:{relay}/cgi-bin/{path}"));
-        assert!(response.contains("404"), "{relay} {path}: {response}");
+            cluster.client(&format!("timeout 8 wget -qO- http://{address}:20400/cgi-bin/{path}"));
+        assert!(response.contains("404"), "{path}: {response}");
     }
+    // A reader of the pod's spec knows the token, but does not connect from the node.
+    let token = pod_field(cluster, "invoices", ".spec.containers[0].lifecycle.preStop..value");
+    let header = format!("--header 'x-lictor-hook-token: {token}'");
+    cluster.client(&format!("timeout 8 wget -qO- {header} http://{address}:20800/cgi-bin/drain"));
+    eventually("the sidecar refuses the hook", 20, || {
+        let log = kubectl(cluster, &["logs", "deployment/invoices", "-c", "lictor-sidecar"]);
+        if log.contains("refused a connection to a lifecycle hook") { Ok(()) } else { Err(log) }
+    });
+    let log = kubectl(cluster, &["logs", "deployment/invoices", "-c", "app"]);
+    assert!(!log.contains("drained"), "{log}");
 }
 
 pub(crate) fn invalid_annotation_is_a_warning_on_the_deployment(cluster: &Cluster) {

@@ -42,6 +42,7 @@ spec:
   template:
     metadata:
       labels: {app: invoices}
+      annotations: {lictor.dev/hook-sources: node}
     spec:
       serviceAccountName: invoices
       terminationGracePeriodSeconds: 5

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, mem,
+    net::SocketAddr,
     time::Duration,
 };
 
@@ -48,6 +49,7 @@ pub struct MergedConfig {
     /// Each item is encoded with its field number, so their concatenation is a message.
     items: BTreeMap<(Field, String), Box<[u8]>>,
     revoked: BTreeMap<String, BTreeSet<u64>>,
+    protected_addresses: BTreeSet<SocketAddr>,
 }
 
 impl MergedConfig {
@@ -72,10 +74,15 @@ impl MergedConfig {
             removed_virtual_hosts,
             linked_services,
             removed_linked_services,
+            protected_addresses: _,
+            removed_protected_addresses: _,
         } = update;
         let mut earlier = if *snapshot { mem::take(self).items } else { BTreeMap::new() };
         self.items.extend(earlier.remove_entry(&(Field::Roots, String::new())));
         self.index = *index;
+        // Like endpoints, these change with every pod. Only the first ones are written at once.
+        let had_protected_addresses = !self.protected_addresses.is_empty();
+        update.apply_protected_addresses(&mut self.protected_addresses);
         let changes = [
             *snapshot,
             self.remove(Field::Upstream, removed_upstreams),
@@ -91,6 +98,7 @@ impl MergedConfig {
             self.put(Field::VirtualHost, virtual_hosts, |it| &it.id),
             self.put(Field::LinkedService, linked_services, |it| &it.service),
             self.revoke(revocations),
+            !had_protected_addresses && !self.protected_addresses.is_empty(),
         ];
         for (field, list) in [(Field::Upstream, upstreams), (Field::Cluster, clusters)] {
             for upstream in list {
@@ -147,8 +155,13 @@ impl MergedConfig {
                 revoked: pods.iter().copied().collect(),
                 reinstated: Vec::new(),
             }));
-        let head =
-            WatchResponse { index: self.index, snapshot: true, revocations, ..<_>::default() };
+        let head = WatchResponse {
+            index: self.index,
+            snapshot: true,
+            revocations,
+            protected_addresses: self.protected_addresses.iter().map(|it| (*it).into()).collect(),
+            ..<_>::default()
+        };
         let mut bytes = head.encode_to_vec();
         self.items.values().for_each(|item| bytes.extend_from_slice(item));
         bytes
@@ -186,6 +199,7 @@ mod tests {
         let revocation = |revoked, reinstated| {
             vec![v1::Revocation { service: "web".into(), revoked, reinstated }]
         };
+        let addresses = || vec![SocketAddr::from(([10, 0, 0, 1], 80)).into()];
         let bare = WatchResponse {
             snapshot: true,
             roots: Some(<_>::default()),
@@ -201,6 +215,7 @@ mod tests {
             virtual_hosts: vec![<_>::default()],
             linked_services: vec![<_>::default()],
             revocations: revocation(vec![7], vec![]),
+            protected_addresses: addresses(),
             ..bare.clone()
         };
         let removals = WatchResponse {
@@ -210,6 +225,7 @@ mod tests {
             removed_virtual_hosts: ids(),
             removed_linked_services: ids(),
             revocations: revocation(vec![], vec![7]),
+            removed_protected_addresses: addresses(),
             ..<_>::default()
         };
         let pending =

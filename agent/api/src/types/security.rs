@@ -104,6 +104,8 @@ rules! {
         "set Required = true on the extension";
     PermissiveMode = "permissive-mode", Strict,
         "remove MutualTLSMode, or set AllowEnablingPermissiveMutualTLS in the mesh entry";
+    PlaintextFallback = "plaintext-fallback", Strict,
+        "create an intention for the call, or make the destination permissive";
     PlaintextKeys = "plaintext-keys", Strict,
         "use TLS for this connection and between agents";
     QuotaShare = "quota-share", Strict,
@@ -166,6 +168,13 @@ pub struct ServerProblem {
     pub fix: String,
     /// Whether a requested rule does not apply.
     pub weakens_security: bool,
+}
+
+impl Rule {
+    /// Returns `problem` with the rule's name and fix.
+    pub fn cite(self, problem: &str) -> String {
+        format!("{problem} (security rule {}): {}", self.name(), self.fix())
+    }
 }
 
 impl SecuritySettings {

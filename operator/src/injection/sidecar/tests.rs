@@ -330,6 +330,24 @@ fn keeps_prometheus_annotations_unless_merging() {
 }
 
 #[test]
+fn annotation_overrides_the_charts_hook_sources() {
+    let mut config = Config::for_tests();
+    let sources = |config: &Config, annotations: &[(&str, &str)]| {
+        let sidecar = inject_with_config(annotations, config)?;
+        let has_node = sidecar.container["env"].to_string().contains("status.hostIP");
+        Ok::<_, String>((env_value(&sidecar, ENV_HOOK_SOURCES), has_node))
+    };
+    assert_eq!(sources(&config, &[]), Ok((None, false)));
+    config.sidecar.hook_sources = vec![HookSource::Node];
+    assert_eq!(sources(&config, &[]), Ok((Some("node".into()), true)));
+    let own = sources(&config, &[("hook-sources", "10.0.0.0/8, node")]);
+    assert_eq!(own, Ok((Some("10.0.0.0/8,node".into()), true)));
+    for invalid in [("hook-sources", "nodes"), ("hook-sources", ""), ("hook-source", "node")] {
+        assert!(sources(&config, &[invalid]).unwrap_err().contains("hook-source"), "{invalid:?}");
+    }
+}
+
+#[test]
 fn annotation_overrides_the_charts_choice_of_the_caller_address() {
     for (of_chart, of_pod, is_hidden) in [
         (true, None, false),

@@ -121,7 +121,16 @@ impl<'a> ReportSender<'a> {
         };
         self.sequence += 1;
         let (sequence, lookups) = (self.sequence, Vec::new());
-        let report = TrafficReport { sequence, round, series, status, lookups, public_port };
+        let undeclared_ports = self.state.traffic.take_undeclared_ports();
+        let report = TrafficReport {
+            sequence,
+            round,
+            series,
+            status,
+            lookups,
+            public_port,
+            undeclared_ports,
+        };
         self.in_flight = Some((report, Instant::now()));
     }
 

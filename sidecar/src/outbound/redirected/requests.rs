@@ -132,6 +132,7 @@ impl HostRequests {
             Some(Some(router)) => Ok(RequestRoute::Destination(router)),
             Some(None) => Ok(RequestRoute::Misdirected("the host is a TCP destination")),
             None => {
+                redirected.original.check_fallback(to)?;
                 redirected.original.check_pass_through(to, host).map(|()| RequestRoute::Outside)
             }
         }

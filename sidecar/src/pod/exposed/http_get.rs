@@ -50,9 +50,13 @@ struct RelayedRequest {
 }
 
 impl HttpGet {
+    pub(super) fn is_hook(&self) -> bool {
+        matches!(self, Self::Declared(HttpRelay { hook_token: Some(_), .. }))
+    }
+
     pub(super) fn timeout(&self) -> Duration {
         match self {
-            Self::Declared(HttpRelay { hook_token: Some(_), .. }) => HOOK_TIMEOUT,
+            _ if self.is_hook() => HOOK_TIMEOUT,
             Self::Declared(it) => PROBE_TIMEOUT.max(Duration::from_secs(it.timeout_seconds.into())),
             Self::Path(_) => PROBE_TIMEOUT,
         }

@@ -63,7 +63,7 @@ pub(crate) fn enforce(
         if let Some(token) = cx.secret(registration) {
             request.set_token(&token);
         }
-        cx.agent.violation_reports.push(cx.caller()?.principal(), request);
+        cx.agent.violations.reports.push(cx.caller()?.principal(), request);
     }
     report.record(cx)
 }
