@@ -89,7 +89,9 @@ pub(super) fn bypass_denials(facts: &ExplainFacts, findings: &mut [Finding]) {
     let has_route =
         splits.filter_map(|it| it.decision.as_ref()).any(|it| it.allowed || !it.detail.is_empty());
     let is_transparent = pod_proxies(&facts.source).any(proxy_redirects_outbound_traffic);
-    if has_route || !is_transparent || open_ports_finding(facts).is_none() {
+    let is_refused_by_caller = facts.mtls.security.enforces(Rule::PlaintextFallback)
+        && !facts.mtls.is_permissive(&facts.destination.name);
+    if has_route || !is_transparent || is_refused_by_caller || open_ports_finding(facts).is_none() {
         return;
     }
     for denial in

@@ -407,6 +407,26 @@ fn pod_findings_follow_the_security_profile() {
 }
 
 #[test]
+fn denied_calls_reach_an_open_port_unless_the_caller_refuses_them() {
+    for (profile, mode, expected) in [
+        ("consul", "", Verdict::Warning),
+        ("strict", "", Verdict::Broken),
+        ("strict", "permissive", Verdict::Warning),
+    ] {
+        let (verdict, text) = worst_finding(|facts| {
+            facts.allowed = Ok(from_json(json!({"Allowed": false})));
+            facts.source.endpoints = Ok(vec![pod_proxy("transparent", "web")]);
+            facts.destination.endpoints = Ok(vec![pod_proxy("direct", "db")]);
+            facts.mtls = from_json(json!({
+                "service_defaults": [{"Name": "db", "MutualTLSMode": mode}],
+                "security": {"Profile": profile},
+            }));
+        });
+        assert_eq!(verdict, expected, "{profile} {mode}: {text}");
+    }
+}
+
+#[test]
 fn reports_destination_ports_that_are_open_without_mtls() {
     assert_fault_is_reported(Verdict::Warning, "1 of 1 pods of db have no transparent", |facts| {
         facts.destination.endpoints = Ok(vec![pod_proxy("direct", "db")]);
