@@ -12,7 +12,7 @@ use super::integer_in_range;
 #[command(next_help_heading = "In place of Envoy")]
 pub(super) struct EnvoyFlags {
     /// File from 'lictor connect envoy -bootstrap', with the proxy ID, the agent's address and CA,
-    /// the ACL token and the admin address
+    /// the ACL token or ticket, and the admin address
     #[arg(short = 'c', long, value_name = "FILE", conflicts_with_all = [
         "servers", "server_name", "roots_file", "token_file", "sidecar_for", "proxy_id", "service",
     ])]

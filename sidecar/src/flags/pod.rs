@@ -55,7 +55,7 @@ pub(super) struct PodFlags {
     #[arg(long, env = ENV_RELAYS, value_name = "JSON", value_parser = parse_relays, hide_env_values = true)]
     relays: Option<Relays>,
     /// Clients that may call the relayed hooks: a network, or "node" for --node-ip and the default
-    /// gateways; repeatable [default: all]
+    /// gateways; repeatable or separated by commas [default: all]
     #[arg(long, env = ENV_HOOK_SOURCES, value_name = "CIDR", value_delimiter = ',')]
     hook_sources: Vec<HookSource>,
     /// Address of the pod's node, for --hook-sources

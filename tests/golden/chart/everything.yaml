@@ -481,6 +481,10 @@ data:
       },
       "sidecar": {
         "concurrency": 1,
+        "hookSources": [
+          "node",
+          "10.244.0.2/32"
+        ],
         "image": "registry.example/lictor/lictor-sidecar:1.2.3",
         "imagePullPolicy": "Always",
         "imagePullSecrets": [
@@ -1846,7 +1850,7 @@ spec:
         team: "platform"
         tier: "1"
       annotations:
-        lictor.dev/config-checksum: 20dc1445667947206a56e9dbf56360f1804275562bc3636d2fa88fbe0fc236e7
+        lictor.dev/config-checksum: c587d59a52b25c77c30cfe6d1a8e09cf309e6f1ba2ff51202d4e907822509091
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
         prometheus.io/path: /metrics

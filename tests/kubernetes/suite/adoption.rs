@@ -95,7 +95,7 @@ pub(crate) fn refused_callers_have_names(cluster: &Cluster) {
             Ok(log.lines().filter(|line| line.contains("denied")).collect())
         });
     }
-    wait_for_text("~batch.NS api.NS - plaintext", || cluster.lictor(&["top", "-once"]));
+    wait_for_text("batch.NS ~api.NS - plaintext", || cluster.lictor(&["top", "-once"]));
     wait_for_text("refused: \"batch.NS\" called \"api.NS\" without a route", || {
         Ok(cluster.lictor(&["doctor", "-security"]).unwrap_or_else(|output| output))
     });

@@ -342,7 +342,7 @@ fn annotation_overrides_the_charts_hook_sources() {
     assert_eq!(sources(&config, &[]), Ok((Some("node".into()), true)));
     let own = sources(&config, &[("hook-sources", "10.0.0.0/8, node")]);
     assert_eq!(own, Ok((Some("10.0.0.0/8,node".into()), true)));
-    for invalid in [("hook-sources", "nodes"), ("hook-sources", ""), ("hook-source", "node")] {
+    for invalid in [("hook-sources", "nodes"), ("hook-sources", "node,"), ("hook-source", "node")] {
         assert!(sources(&config, &[invalid]).unwrap_err().contains("hook-source"), "{invalid:?}");
     }
 }
