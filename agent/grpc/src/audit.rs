@@ -96,7 +96,7 @@ where
     }
 }
 
-fn is_denial(status: &Status) -> bool {
+pub(crate) fn is_denial(status: &Status) -> bool {
     matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
 }
 
@@ -130,7 +130,7 @@ where
     }
 }
 
-fn begin(request: &http::Request<Body>) -> Record {
+pub(crate) fn begin(request: &http::Request<Body>) -> Record {
     let (path, extensions) = (request.uri().path(), request.extensions());
     let agent = extensions.get::<Caller>().map(|it| it.address.ip());
     let address = extensions.get::<Peer>().map_or(agent, |it| it.ip());

@@ -30,7 +30,7 @@ use prost::Message as _;
 use tonic::{Status, body::Body, codegen::Service, metadata::MetadataMap, server::NamedService};
 
 use crate::{
-    MAX_CONFIGURATION_BYTES,
+    MAX_CONFIGURATION_BYTES, audit,
     framing::{Handler, HandlerService, HttpFuture, message_frame, request_messages},
     gateway::SIGNING_GATEWAY_KEY,
     xds::{DELTA_PATH, NODE_KEY},
@@ -73,12 +73,19 @@ where
         else {
             return service.call(request);
         };
+        // A server records all calls. On a client agent, a rejected ticket never reaches one.
+        let (log, is_client) = (agent.audit.clone(), agent.server().is_none());
+        let record = (is_client && log.is_enabled()).then(|| Box::new(audit::begin(&request)));
         Box::pin(async move {
             match exchange(agent, ticket, request).await {
                 Ok(request) => service.call(request).await,
                 Err(status) => {
                     if let Some(calls) = rejections.add("ticket", Instant::now()) {
                         tracing::warn!(calls, "rejected a proxy's ticket: {}", status.message());
+                    }
+                    if let Some(mut record) = record.filter(|_| audit::is_denial(&status)) {
+                        record.deny(status.message());
+                        log.write(&record);
                     }
                     Ok(status.into_http())
                 }

@@ -88,8 +88,8 @@ pub struct EnvoyCommand {
     /// Node of the proxy; must be the agent's own node
     #[arg(long)]
     node_name: Option<String>,
-    /// Skip looking up the proxy's registration and proxy-defaults; requires -proxy-id and
-    /// -grpc-addr
+    /// Skip looking up the proxy's registration and proxy-defaults; with -proxy-id and
+    /// -grpc-addr, no agent is needed
     #[arg(long)]
     no_central_config: bool,
     /// Print the steps that generate the bootstrap file to stderr

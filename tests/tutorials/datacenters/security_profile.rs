@@ -82,7 +82,7 @@ fn profile_of_the_primary_applies_everywhere_until_it_is_changed() {
 fn review_lists_an_application_port_that_is_open_beyond_loopback() {
     let server = primary_with_acls();
     for (address, finding) in
-        [("127.0.0.1:0", "1 of 1 application ports"), ("0.0.0.0:0", "listens on 0.0.0.0:")]
+        [("127.0.0.1:0", "listen only on loopback"), ("0.0.0.0:0", "listens on 0.0.0.0:")]
     {
         let application = std::net::TcpListener::bind(address).unwrap();
         let proxy = json!({"DestinationServiceName": "web",

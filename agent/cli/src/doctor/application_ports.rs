@@ -137,10 +137,12 @@ fn listeners_of_agent_host(client: &Client, own: &AgentSelf) -> Result<Vec<Socke
 
 fn judge(node: &str, applications: &[Application], listeners: &[SocketAddr]) -> Vec<Finding> {
     let problems = Vec::from_iter(applications.iter().filter_map(|it| it.problem(node, listeners)));
-    let (all, closed) = (applications.len(), applications.len() - problems.len());
-    let result = match all {
+    let result = match applications.len() {
         0 => format!("{node} has no application port behind a non-transparent sidecar"),
-        _ => format!("{closed} of {all} application ports of {node} listen only on loopback"),
+        _ if problems.is_empty() => {
+            format!("the application ports of {node} listen only on loopback")
+        }
+        _ => format!("the review covers the application ports of {node}"),
     };
     let scope = Finding::ok(SUBJECT, format!("{result}; each other node needs its own run"));
     [scope].into_iter().chain(problems).collect()
@@ -200,7 +202,9 @@ mod tests {
             (configured, "[::]:81", "listens on [::]:81"),
         ] {
             let found = findings(proxy, &[listener]);
-            assert!(found[0].text.starts_with("0 of 1 application ports of the node vm"));
+            assert!(
+                found[0].text.starts_with("the review covers the application ports of the node vm")
+            );
             assert_eq!(found[1].verdict, Verdict::Warning);
             assert!(found[1].text.contains(problem), "{found:?}");
         }
@@ -211,8 +215,8 @@ mod tests {
         let listeners =
             ["127.0.0.1:80", "[::1]:80", "0.0.0.0:81", "127.0.0.1:21000", "192.0.2.1:21000"];
         for (proxy, result) in [
-            (json!({"LocalServicePort": 80}), "1 of 1"),
-            (json!({"LocalServicePort": 21000}), "1 of 1"),
+            (json!({"LocalServicePort": 80}), "only on loopback"),
+            (json!({"LocalServicePort": 21000}), "only on loopback"),
             (json!({"LocalServicePort": 81, "Mode": "transparent"}), "no application port"),
             (json!({"LocalServiceSocketPath": "/run/web.sock"}), "no application port"),
         ] {

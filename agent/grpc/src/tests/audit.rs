@@ -65,3 +65,31 @@ async fn denied_call_of_the_peer_service_is_recorded() {
     agent.stop().await;
     assert_record(file.path(), &["Peer/ReadIndex", "denied", "127.0.0.1"]);
 }
+
+#[tokio::test]
+async fn issued_ticket_is_recorded_without_its_text() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let agent = start_agent(file.path()).await;
+    agent.register_web();
+    let ticket = agent.issue_ticket("web-token", "web-sidecar-proxy").await;
+    agent.stop().await;
+    assert_record(file.path(), &["secret_read", r#""proxy-ticket","name":"web-sidecar-proxy""#]);
+    assert!(!std::fs::read_to_string(&file).unwrap().contains(&ticket));
+}
+
+#[tokio::test]
+async fn client_agent_records_a_rejected_ticket() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut agent = TestAgent::start_with(|config| {
+        (config.server, config.audit.enabled) = (false, true);
+        config.audit.sinks[0].path = Some(file.path().into());
+        config.audit.sinks[0].rotation.every = Duration::MAX;
+    })
+    .await;
+    let mut request = tonic::Request::new(SignRequest::default());
+    let ticket = format!("{}damaged", lictor_node::tickets::TICKET_PREFIX);
+    request.metadata_mut().insert(lictor_api::mesh::ACL_TOKEN, ticket.parse().unwrap());
+    assert_eq!(agent.client.sign(request).await.unwrap_err().code(), Code::Unauthenticated);
+    agent.stop().await;
+    assert_record(file.path(), &["Mesh/Sign", "denied", "127.0.0.1", "the ticket is damaged"]);
+}

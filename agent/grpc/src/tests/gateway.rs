@@ -10,7 +10,10 @@ use lictor_api::{
     traffic::v1::{Series, TrafficReport},
     types::config_entry::ConfigEntry,
 };
-use lictor_core::fsm::ConfigEntryCommand;
+use lictor_core::{
+    fsm::ConfigEntryCommand,
+    state::{Topic, catalog::fold},
+};
 use lictor_server::traffic::RowSelection;
 use lictor_testing::tls::{Ca, DAY};
 use serde_json::{Value, json};
@@ -341,6 +344,13 @@ async fn ticket_allows_only_the_stream_and_certificates_of_its_gateway() {
     for kind in ["api-gateway", "ingress-gateway", "mesh-gateway", "terminating-gateway"] {
         let registration = json!({"Kind": kind, "ID": "gateway", "Name": "edge", "Port": 8443});
         agent.register(&registration.to_string());
+        // A stream ends if the catalog still has the previous kind.
+        let is_synced = agent.running.agent().store.wait_for(|state, topics| {
+            topics.add(Topic::Service(fold(&"edge".into())));
+            let mut instances = state.catalog.instances().map(|it| it.service);
+            instances.any(|it| json!(it.kind) == kind).then_some(())
+        });
+        timeout(Duration::from_secs(10), is_synced).await.unwrap();
         let ticket = agent.issue_ticket("edge-token", "gateway").await;
         let mut stream = client.watch(watch_request("", &ticket)).await.unwrap().into_inner();
         assert!(next_message(&mut stream).await.gateway.is_some(), "{kind}");

@@ -58,7 +58,9 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
                 Inspection { state: &state, datacenter, remote: None, viewer: None, is_expired };
             let mut found = stored::in_traffic(inspection);
             match lists_all {
-                true => found.extend(stored::in_catalog(inspection)),
+                true => found.extend(
+                    stored::in_catalog(inspection).into_iter().chain(alias_checks::stored(&state)),
+                ),
                 false => found.retain(|it| it.is_enforced),
             }
             report.violations.splice(..0, found);

@@ -19,7 +19,7 @@ use lictor_api::{
 use lictor_core::acl::Access;
 use lictor_local::{LocalState, RegistrationError, Source, tickets::Ticket};
 use lictor_mesh::security::check_instance;
-use lictor_telemetry::audit::{self, Action, Object};
+use lictor_telemetry::audit::{self, Action, Event, Object};
 use tokio::time::{Instant, timeout_at};
 
 use super::{alias_tokens, change, maintenance_reason};
@@ -68,6 +68,10 @@ pub(crate) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
         }
         if request.has(TICKET_PARAMETER) {
             let ticket = ticket_for(&local.service, &request).ok_or(HttpError::TicketRequest)?;
+            audit::note(|record| {
+                record.event = Event::SecretRead;
+                record.objects.push(Action::Read.on("proxy-ticket", ticket.proxy_id.as_str()));
+            });
             let issued = Box::pin(cx.agent.tickets.issue(&ticket)).await;
             let issued = issued.map_err(|error| HttpError::Ticket(error.to_string()))?;
             return Response::json(&serde_json::json!({ TICKET_FIELD: issued }));

@@ -7,14 +7,20 @@ use http::StatusCode;
 use lictor_api::{
     NodeName, ServiceName,
     names::prefix,
-    types::security::{Rule, Violation},
+    types::{
+        catalog::ServiceKind,
+        health::HealthCheck,
+        security::{Rule, Violation},
+    },
 };
-use lictor_core::acl::Access;
+use lictor_core::{acl::Access, state::State};
 use serde::{Deserialize, Serialize};
 
 use crate::{Context, HttpError, Peer, Request, RequestExt, Response};
 
 const PATH: &str = "/v1/internal/security/alias-checks";
+/// The start of the name of a sidecar's default check, which aliases its own service.
+const SIDECAR_CHECK: &str = "Connect Sidecar Aliasing ";
 const MAX_QUOTED_BYTES: usize = 256;
 
 /// An alias check of an instance that the caller may not read.
@@ -66,6 +72,23 @@ pub(crate) fn enforce(
         cx.agent.violations.reports.push(cx.caller()?.principal(), request);
     }
     report.record(cx)
+}
+
+/// Lists the registered alias checks. The catalog knows neither their targets nor their tokens.
+pub(super) fn stored(state: &State) -> impl Iterator<Item = Violation> {
+    let is_default = |check: &HealthCheck| {
+        let owner = state.catalog.service(&check.node, &check.service_id);
+        check.name.starts_with(SIDECAR_CHECK)
+            && owner.is_some_and(|it| it.kind == ServiceKind::ConnectProxy)
+    };
+    let aliases =
+        state.catalog.checks().filter(move |it| it.check_type == "alias" && !is_default(it));
+    aliases.map(|check| {
+        let (id, node) = (check.check_id.as_str(), &check.node);
+        let problem =
+            format!("the alias check {id:?} on the node {node} reveals another service's health");
+        state.cluster.security.violation(Rule::AliasChecks, &check.service_name, problem)
+    })
 }
 
 /// `PUT /v1/internal/security/alias-checks`: needs the same permission as the check's registration.

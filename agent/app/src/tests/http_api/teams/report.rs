@@ -1,7 +1,10 @@
-//! The parts of the security report that each server derives from its own configuration.
+//! The parts of the security report that need no recent request.
 
 use lictor_api::types::security::SecurityReport;
-use lictor_core::{feature_level::SEALING_LEVEL, state::Topic};
+use lictor_core::{
+    feature_level::SEALING_LEVEL,
+    state::{Topic, catalog::fold},
+};
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::time::timeout;
@@ -68,5 +71,27 @@ async fn server_has_not_finished_sealing_until_all_servers_are_upgraded() {
     let text = format!("the server agent-one has not finished sealing its data with the key {key}");
     let problem = report.server_problems.iter().find(|it| it.problem == text);
     assert_eq!(problem.map(|it| it.fix.as_str()), Some("upgrade all servers"), "{report:?}");
+    agent.stop().await;
+}
+
+/// A server's restart clears the recent requests, but the checks stay.
+#[tokio::test]
+async fn lists_registered_alias_checks_except_those_of_sidecars() {
+    let agent = TestAgent::start().await;
+    for service in [
+        json!({"Name": "db", "Port": 1, "Connect": {"SidecarService": {}}}),
+        json!({"Name": "spy", "Check": {"AliasService": "db"}}),
+    ] {
+        let response = agent.send("PUT /v1/agent/service/register", service.to_string()).await;
+        assert_eq!(response.status, 200, "{}", response.text());
+    }
+    let is_synced = agent.running.agent().store.wait_for(|state, topics| {
+        topics.add(Topic::Node(fold(&"agent-one".into())));
+        (state.catalog.checks().filter(|it| it.check_type == "alias").count() == 2).then_some(())
+    });
+    timeout(DEADLINE, is_synced).await.unwrap();
+    let found = decode(&agent.get("/v1/internal/security?all").await).violations;
+    let found = Vec::from_iter(found.iter().map(|it| (&*it.rule, &*it.service)));
+    assert_eq!(found, [("alias-checks", "spy")]);
     agent.stop().await;
 }
