@@ -10,7 +10,7 @@ use lictor_mesh::security::protected_addresses::{ProtectedAddresses, find_enforc
 use lictor_runtime::pool;
 use lictor_store::{Store, Subscription};
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
     time::{Instant, sleep},
 };
 
@@ -22,7 +22,10 @@ const PAUSE_PER_STREAM: Duration = Duration::from_millis(1);
 const PAUSE_FACTOR: u32 = 20;
 
 #[derive(Default)]
-pub struct Publisher(watch::Sender<Published>);
+pub struct Publisher {
+    published: watch::Sender<Published>,
+    subscribed: Notify,
+}
 
 #[derive(Default)]
 pub struct Published {
@@ -38,16 +41,30 @@ impl Published {
 }
 
 impl Publisher {
-    /// A sidecar replaces its addresses with the first ones, so these must follow the current profile.
+    /// A sidecar replaces its addresses with the first ones, so these must be current.
     pub fn subscribe(&self, state: &State) -> watch::Receiver<Published> {
-        if self.0.borrow().is_enforced != is_enforced(state) {
+        if self.published.is_closed() || self.published.borrow().is_enforced != is_enforced(state) {
             self.publish(state, &mut WatchSet::default());
         }
-        self.0.subscribe()
+        let receiver = self.published.subscribe();
+        self.subscribed.notify_one();
+        receiver
     }
 
-    /// Never returns.
+    /// Follows the state only while a transparent pod is connected. Never returns.
     pub async fn run(&self, store: Arc<Store>) {
+        loop {
+            while self.published.is_closed() {
+                self.subscribed.notified().await;
+            }
+            tokio::select! {
+                () = self.published.closed() => {}
+                () = self.follow(&store) => {}
+            }
+        }
+    }
+
+    async fn follow(&self, store: &Arc<Store>) {
         let mut inputs = Subscription::new(store.clone());
         loop {
             inputs.changed().await;
@@ -57,7 +74,7 @@ impl Publisher {
             pool::run_if(is_enforced(&state), || self.publish(&state, &mut topics)).await;
             inputs.follow(topics, &state);
             drop(state);
-            let streams = u32::try_from(self.0.receiver_count()).unwrap_or(u32::MAX);
+            let streams = u32::try_from(self.published.receiver_count()).unwrap_or(u32::MAX);
             let pause = (PAUSE_PER_STREAM * streams).max(started.elapsed() * PAUSE_FACTOR);
             sleep(pause.clamp(MIN_PAUSE, MAX_PAUSE)).await;
         }
@@ -65,7 +82,7 @@ impl Publisher {
 
     fn publish(&self, state: &State, topics: &mut WatchSet) {
         let found = find_enforced(state, topics);
-        self.0.send_if_modified(|published| {
+        self.published.send_if_modified(|published| {
             if state.index < published.state_index {
                 return false;
             }
