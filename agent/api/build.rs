@@ -15,6 +15,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             ".lictor.mesh.v1.SavedState",
             ".lictor.mesh.v1.SavedCertificate",
             ".lictor.mesh.v1.KeepRequest",
+            ".lictor.server.v1.JoinRequest",
+            ".lictor.server.v1.JoinResponse",
         ])
         .compile_fds(files)?;
     // Generate this file again, because a codec applies to all files of one run.

@@ -5,6 +5,8 @@
 //! `cli/` and an entry in [`AGENT_COMMANDS`].
 
 pub mod agent;
+mod bound_child;
+pub mod cluster;
 pub mod cni;
 pub mod completion;
 pub mod connect_envoy;
@@ -12,8 +14,10 @@ pub mod connect_proxy;
 mod container;
 pub mod demo;
 pub mod redirect_traffic;
+pub mod run;
 pub mod snapshot;
 pub mod tls_secret;
+pub mod tls_server_ca;
 pub mod validate;
 pub mod watch;
 
@@ -24,18 +28,22 @@ use lictor_cli::{CommandEntry, Subcommand, command_entry, output};
 /// The commands defined in this crate.
 static AGENT_COMMANDS: &[CommandEntry] = &[
     command_entry::<agent::AgentCommand>(),
+    command_entry::<cluster::create::CreateCommand>(),
+    command_entry::<cluster::join::JoinCommand>(),
     command_entry::<completion::CompletionCommand>(),
     command_entry::<connect_envoy::EnvoyCommand>(),
     command_entry::<connect_proxy::ProxyCommand>(),
     command_entry::<redirect_traffic::RedirectCommand>(),
     command_entry::<demo::DemoCommand>(),
     command_entry::<demo::app::AppCommand>(),
+    command_entry::<run::RunCommand>(),
     command_entry::<snapshot::decode::DecodeCommand>(),
     command_entry::<snapshot::inspect::InspectCommand>(),
     command_entry::<snapshot::restore::RestoreCommand>(),
     command_entry::<snapshot::save::SaveCommand>(),
     command_entry::<snapshot::take_over::TakeOverCommand>(),
     command_entry::<tls_secret::CreateCommand>(),
+    command_entry::<tls_server_ca::CreateCommand>(),
     command_entry::<validate::ValidateCommand>(),
     command_entry::<watch::WatchCommand>(),
 ];
@@ -51,6 +59,11 @@ pub(crate) fn all_commands() -> Vec<&'static CommandEntry> {
 pub fn main(args: &[String]) -> ExitCode {
     if args.first().is_some_and(|program| program.rsplit('/').next() == Some(cni::NAME)) {
         return cni::main();
+    }
+    if let [name, rest @ ..] = args
+        && name == bound_child::NAME
+    {
+        return bound_child::main(rest);
     }
     let args = match container::prepare_process(args) {
         Ok(args) => args,

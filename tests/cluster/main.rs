@@ -17,6 +17,7 @@ mod gateways;
 mod history;
 mod host;
 mod identity;
+mod join_tokens;
 mod leases;
 mod linearizable;
 mod locks;

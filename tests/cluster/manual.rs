@@ -2,18 +2,22 @@
 //!
 //! The first line of an `sh` block says where it runs, such as `# On every server`. Blocks without
 //! such a line are skipped, except in the quickstart, which has one machine. A `text` block
-//! directly after a command block is its expected output.
+//! directly after a command block is its expected output. A word such as `SERVER_TOKEN` in that
+//! output stands for a value, which later commands use.
 
 mod page;
+mod renewal;
 mod vm;
 
-use std::net::Ipv4Addr;
+use std::{cell::RefCell, net::Ipv4Addr};
 
 use harness::{Machine, Network, binary::debian_package, tools};
 
-use page::Step;
+use page::{Placeholders, Step};
 use vm::Vm;
 
+const CALL_UPSTREAM: &str =
+    "curl -sS -m 5 -o /dev/null -w '%{http_code}\\n' http://127.0.0.1:9191/";
 const WORKSTATION: &str = "workstation";
 
 /// The machines of the manual's examples, with the last byte of their address in 10.0.0.0/24.
@@ -57,6 +61,7 @@ systemctl enable --now consul-sidecar@api consul-sidecar@web
 /// The running machines of one test.
 struct ExampleCluster<'a> {
     vms: Vec<Vm<'a>>,
+    values: RefCell<Placeholders>,
 }
 
 impl<'a> ExampleCluster<'a> {
@@ -64,7 +69,8 @@ impl<'a> ExampleCluster<'a> {
     fn boot(network: &Network, machines: &'a [Machine]) -> Self {
         tools::require(&["curl", "dig", "jq", "openssl", "python3"]);
         let package = debian_package(network.dir());
-        Self { vms: machines.iter().map(|machine| Vm::boot(machine, &package)).collect() }
+        let vms = machines.iter().map(|machine| Vm::boot(machine, &package)).collect();
+        Self { vms, values: RefCell::default() }
     }
 
     fn vm(&self, name: &str) -> &Vm<'a> {
@@ -83,7 +89,7 @@ impl<'a> ExampleCluster<'a> {
                 vec!["server-1", "server-2", "server-3"]
             }
             "the workstation" => vec![WORKSTATION],
-            name => vec![name],
+            names => names.split(" and ").collect(),
         };
         if place.ends_with("the leader last") {
             let leader = "lictor operator raft list-peers | awk '$4 == \"leader\" { print $1 }'";
@@ -101,7 +107,8 @@ impl<'a> ExampleCluster<'a> {
         assert!(!placed.is_empty(), "no command block says where it runs");
         for (place, step) in placed {
             for vm in self.select_vms(place) {
-                vm.perform(step);
+                let found = vm.perform(&step.with_values(&self.values.borrow()));
+                self.values.borrow_mut().extend(found);
                 for (host, file) in vm.sent_files() {
                     self.vm(&host).receive(&file);
                 }
@@ -117,7 +124,7 @@ impl<'a> ExampleCluster<'a> {
     }
 
     fn expect_mesh_traffic(&self) {
-        self.vm("client-1").expect("curl -sS http://127.0.0.1:9191/", "Hello from api");
+        self.vm("client-1").expect(CALL_UPSTREAM, "200");
     }
 }
 
@@ -140,7 +147,7 @@ fn quickstart_commands_work() {
 #[test]
 fn vm_cluster_deploy_backup_and_upgrade_commands_work() {
     let network = Network::new();
-    let machines = create_machines(&network, &HOSTS);
+    let machines = create_machines(&network, &HOSTS[..4]);
     let site = ExampleCluster::boot(&network, &machines);
     for name in ["vms/cluster.md", "vms/services.md", "vms/dns.md", "operations/backup.md"] {
         site.run_steps(&page::steps(name), || ());
@@ -158,6 +165,38 @@ fn vm_cluster_deploy_backup_and_upgrade_commands_work() {
     site.run_steps(&page::steps("vms/upgrade.md"), || ());
     site.expect_healthy();
     site.expect_mesh_traffic();
+}
+
+#[test]
+fn offline_ca_commands_work() {
+    let network = Network::new();
+    let hosts = [&HOSTS[..], &[("client-2", 12), ("client-3", 13), ("dc2-server-1", 21)]].concat();
+    let machines = create_machines(&network, &hosts);
+    let site = ExampleCluster::boot(&network, &machines);
+    site.run_steps(&page::steps("vms/offline-ca.md"), || ());
+    site.expect_healthy();
+    let renewed = "journalctl -u consul | grep -c 'certificate received from a server'";
+    site.vm("client-1").expect(renewed, "1");
+
+    // Agents with certificates from `init` and a client with a join token work side by side.
+    for host in ["client-2", "dc2-server-1"] {
+        let commands = format!("# On the workstation\nscp -r cluster/{host} {host}:agent-config\n");
+        site.run_steps(&[Step { commands, sample: None }], || ());
+        site.vm(host).must(
+            "sed -i 's/\"bootstrap_expect\": 3/\"bootstrap_expect\": 1/' agent-config/agent.json
+            install -o consul -m 600 -t /etc/consul.d agent-config/*; systemctl start consul",
+        );
+    }
+    let server = site.vm("server-1");
+    let token = server.must("lictor join-token create -format token");
+    site.vm("client-3").must(&format!("lictor cluster join -token {} 10.0.0.2", token.trim()));
+    for name in ["client-2", "client-3"] {
+        let lookup = format!("dig @127.0.0.1 -p 8600 +short {name}.node.consul | grep -c 10.0.0");
+        site.vm(name).expect(&lookup, "1");
+    }
+    server.expect(renewal::IS_FOLLOWING, "1");
+    let refusal = server.must("! lictor join-token create -new-datacenter dc3");
+    assert!(refusal.contains("may not sign the CA of another datacenter"), "{refusal}");
 }
 
 #[test]

@@ -197,3 +197,14 @@ pub(crate) fn check_serial_round_trip(input: &[u8]) {
         assert_eq!(printed.trim_start_matches('0'), digits.trim_start_matches('0'));
     }
 }
+
+/// A join token has one spelling, and is recognized as a secret.
+pub(crate) fn check_join_token_round_trip(input: &[u8]) {
+    use lictor_api::join_credential::{JoinCredential, looks_like_token};
+    let text = String::from_utf8_lossy(input);
+    let is_secret = looks_like_token(&text);
+    if let Ok(credential) = text.parse::<JoinCredential>() {
+        assert!(is_secret);
+        assert_eq!(credential.to_text().expose(), text.trim());
+    }
+}

@@ -64,6 +64,7 @@ targets! {
     spiffe: api::check_spiffe_id_round_trip, ["spiffe://", "/ns/default/dc/", "/svc/", "/agent/client/dc/", "/id/", "..", "%2f"];
     upstream: api::check_upstream_list_round_trip, [":", "?", "&", "=", ",", ".svc", ".dc", "local_bind_address=", "::1", "dc="];
     auto_join: auto_join::check_auto_join_arguments, ["provider=", " ", "=", "\"", "\\", "\\x", "\\u00e9", "\\377", " secret_access_key=", "\u{a0}"];
+    join_token: api::check_join_token_round_trip, ["lictor-", "client-", "server-", "-", "=", "_", "é", " "];
     ext_authz: ext_authz::check_ext_authz_arguments, ["\"URI\":", "\"Service\":", "://", "[::1]", "192.0.2.1", "[", "]", "{", "}", "null"];
     xds: xds::check_tracing_and_requests, ["\"verbose\":", "\"requestHeader\":", "[", "]", "{", "}", "1e999", "\u{1a}\u{5}roots", "\"\u{5}roots"];
     xds_connections: xds::check_connection_report, [" ", "01", "spiffe://", "/svc/", "-"];

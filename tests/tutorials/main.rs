@@ -27,6 +27,7 @@ mod namespaces;
 mod nomad;
 mod rig;
 mod routing;
+mod run;
 mod sidecar_status;
 mod takeover;
 mod template;

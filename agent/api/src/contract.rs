@@ -94,6 +94,8 @@ pub const SIDECAR_PROXY_SUFFIX: &str = "-sidecar-proxy";
 /// Name of the health check that tests whether a sidecar accepts connections. Agents register it
 /// for `sidecar_service`, and `lictor explain` reads it. COMPAT: Consul uses the same name.
 pub const SIDECAR_LISTENING_CHECK: &str = "Connect Sidecar Listening";
+/// The start of the name of a sidecar's alias check. The service's ID follows.
+pub const SIDECAR_ALIAS_CHECK: &str = "Connect Sidecar Aliasing ";
 /// The only `Type` of intention source that servers accept. Written by the CLI and the operator,
 /// and filled in by the state machine if omitted.
 pub const SOURCE_TYPE_CONSUL: &str = "consul";

@@ -17,6 +17,15 @@ pub const NO_DATACENTER: &str = "No path to datacenter";
 /// Starts the error of a secondary that cannot look up a token in the primary.
 // COMPAT: released servers send only this text, and released commands match it.
 pub const UNVERIFIED_TOKEN: &str = "ACL not found: the token is unknown here";
+/// A client agent cannot verify a token, because it reaches no server.
+pub const NO_SERVER_FOR_TOKEN: &str = "no server is available to resolve the token";
+/// Starts the readiness of a client agent that lacks its certificate, or cannot renew it.
+pub const NO_AGENT_CERTIFICATE: &str = "no certificate from a server yet (auto_encrypt.tls)";
+/// One cause of [`NO_AGENT_CERTIFICATE`]. [`REJOIN_ADVICE`] follows it.
+pub const UNKNOWN_AGENT_TOKEN: &str =
+    "the agent's token was deleted, or expired while the machine was off";
+pub const REJOIN_ADVICE: &str = "to rejoin, run 'lictor join-token create' on a server, and its \
+    command on this machine; without join tokens, replace acl.tokens.agent";
 /// Starts the error of a secondary that has not replicated any entries.
 // COMPAT: see `UNVERIFIED_TOKEN`.
 pub const MISSING_INTENTIONS: &str =

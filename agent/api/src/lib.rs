@@ -15,6 +15,8 @@ pub mod error;
 pub mod failure;
 pub mod go;
 pub mod holder;
+#[cfg(feature = "tls")]
+pub mod join_credential;
 pub mod limits;
 pub mod list;
 pub mod local_address;

@@ -22,6 +22,7 @@ pub mod gateway;
 pub mod gateway_api;
 pub mod health;
 pub mod intention;
+pub mod join;
 pub mod kubernetes;
 pub mod kv;
 pub mod observed;

@@ -1,5 +1,6 @@
 //! `lictor connect proxy`: runs the sidecar of a local service, or a gateway.
 
+pub(super) mod agent_access;
 pub(super) mod gateway;
 pub(super) mod limits;
 mod lookup;
@@ -9,13 +10,12 @@ mod restart;
 
 use std::{
     net::{AddrParseError, IpAddr, SocketAddr},
-    path::PathBuf,
     process::ExitCode,
 };
 
 use anyhow::{Context, bail};
 use lictor_api::{
-    client::{self, Client, Token},
+    client::Client,
     mesh::v1::SavedState,
     upstream::{self, Upstream},
 };
@@ -23,15 +23,13 @@ use lictor_cli::{Subcommand, api_flags::ApiFlags, log_level, output};
 use lictor_config::runtime::Log;
 use lictor_sidecar::{
     Metrics,
-    config::{
-        Config, Credential, Limits, ServerAddress, ServerTls, Servers, Source, Subject, TrustedCas,
-        Upstreams,
-    },
+    config::{Config, Limits, Servers, Source, Subject, Upstreams},
 };
 use lictor_telemetry::log;
 
 pub(super) use self::lookup::find_sidecar_id;
 use self::{
+    agent_access::{credential, grpc_address},
     gateway::{GatewayFlags, GatewayKind, Selection, first_set_flag},
     limits::LimitFlags,
     registration::{REQUEST_TIMEOUT, Registration},
@@ -196,8 +194,9 @@ impl ProxyCommand {
     async fn prepare(&self, client: &Client) -> anyhow::Result<(Config, Option<Registration>)> {
         self.check_gateway_flags()?;
         let api = self.api.config()?;
-        let upstreams = self.upstreams()?;
-        let (address, tls) = self.agent(&api, client.base())?;
+        let upstreams = parse_upstreams(&self.upstream)?;
+        let [grpc_addr, grpc_ca] = [&self.grpc_addr, &self.grpc_ca_file].map(non_empty_flag);
+        let (address, tls) = grpc_address(grpc_addr, grpc_ca, &api, client.base())?;
         let state_file = self.restart.state_file(&self.describe_selection())?;
         let saved = Box::pin(saved_lookups(state_file.as_ref(), client)).await;
         let registers_later = saved.is_some() && self.register;
@@ -207,11 +206,7 @@ impl ProxyCommand {
             None => self.sidecar_role(client, saved).await?,
         };
         self.print(&subject, &upstreams, health_listener);
-        let credential = match api.token {
-            Token::Acl(token) => Credential::AclToken(token),
-            Token::AclFile(file) => Credential::AclTokenFile(file),
-            Token::None | Token::BearerFile(_) => Credential::Anonymous,
-        };
+        let credential = credential(api.token);
         let metrics = Metrics::install().context("starting the metrics")?;
         let config = Config {
             source: Source::Servers(Servers {
@@ -333,39 +328,6 @@ impl ProxyCommand {
         Ok(Role { subject, registration, health_listener: None })
     }
 
-    /// Returns the agent's gRPC address and TLS settings. Without `-grpc-addr`, the HTTP API
-    /// address `http` is used.
-    fn agent(
-        &self,
-        api: &client::Config,
-        http: &str,
-    ) -> anyhow::Result<(ServerAddress, Option<ServerTls>)> {
-        let text = match non_empty_flag(&self.grpc_addr) {
-            Some(address) if address.contains("://") => address.to_owned(),
-            Some(address) => format!("http://{address}"),
-            None if api.address.starts_with("unix://") => api.address.clone(),
-            None => http.to_owned(),
-        };
-        let invalid =
-            || format!("{text:?} is not a valid agent address; use host:port, https:// or unix://");
-        let address: ServerAddress = text.parse().ok().with_context(invalid)?;
-        let grpc_ca = non_empty_flag(&self.grpc_ca_file).map(PathBuf::from);
-        let host = match &address {
-            // COMPAT: a Unix socket uses TLS if a gRPC CA is set. The HTTP API socket never does.
-            ServerAddress::Unix(_) if grpc_ca.is_some() && text != api.address => None,
-            ServerAddress::Unix(_) => return Ok((address, None)),
-            ServerAddress::Tcp(uri) => match uri.scheme_str() {
-                Some("http") => return Ok((address, None)),
-                Some("https") => uri.host().map(|host| host.trim_matches(['[', ']']).to_owned()),
-                _ => bail!(invalid()),
-            },
-        };
-        let roots_file = grpc_ca.or_else(|| api.ca_file.clone());
-        let roots_file = roots_file.context("an https:// agent address requires -ca-file")?;
-        let server_name = api.tls_server_name.clone().or(host);
-        Ok((address, Some(ServerTls { roots: TrustedCas::File(roots_file), server_name })))
-    }
-
     /// Returns the proxy to run. `-sidecar-for` is resolved immediately, so that a wrong name fails
     /// instead of waiting silently.
     async fn subject(&self, client: &Client, saved: Option<SavedState>) -> anyhow::Result<Subject> {
@@ -384,16 +346,6 @@ impl ProxyCommand {
             (None, None, None) => bail!("one of -sidecar-for, -proxy-id or -service is required"),
             _ => bail!("-sidecar-for, -proxy-id and -service are mutually exclusive"),
         }
-    }
-
-    fn upstreams(&self) -> anyhow::Result<Vec<Upstream>> {
-        let mut list = Vec::new();
-        for text in &self.upstream {
-            for upstream in upstream::parse(&normalize_upstream(text))? {
-                upstream::push(&mut list, upstream)?;
-            }
-        }
-        Ok(list)
     }
 
     /// Prints a summary of the configuration.
@@ -451,6 +403,16 @@ fn parse_with_default_host(text: &str, host: &str) -> Result<SocketAddr, AddrPar
         Some(("localhost", port)) => format!("127.0.0.1:{port}").parse(),
         _ => text.parse(),
     }
+}
+
+pub(super) fn parse_upstreams(flags: &[String]) -> anyhow::Result<Vec<Upstream>> {
+    let mut list = Vec::new();
+    for text in flags {
+        for upstream in upstream::parse(&normalize_upstream(text))? {
+            upstream::push(&mut list, upstream)?;
+        }
+    }
+    Ok(list)
 }
 
 /// Converts an `-upstream` value to the syntax of `upstream::parse`. COMPAT: Consul's flag is

@@ -1,7 +1,10 @@
 //! Reads the command blocks of a documentation page, and compares their output with the sample
 //! output on the page.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
+
+/// The values of the placeholders in sample output, such as `SERVER_TOKEN`.
+pub(super) type Placeholders = BTreeMap<String, String>;
 
 /// One `sh` code block of a documentation page.
 pub(super) struct Step {
@@ -16,6 +19,20 @@ impl Step {
     pub(super) fn place(&self) -> Option<&str> {
         self.commands.lines().next()?.strip_prefix("# On ")
     }
+
+    /// Counts the commands that change something, as opposed to those that check the result.
+    pub(super) fn setup_commands(&self) -> usize {
+        const OTHERS: [&str; 4] = ["#", "curl ", "lictor members", "lictor operator "];
+        let commands = self.commands.replace("\\\n", "");
+        commands.lines().filter(|line| !OTHERS.iter().any(|it| line.starts_with(it))).count()
+    }
+
+    /// Returns the step as a reader types it, with the values from earlier output.
+    pub(super) fn with_values(&self, values: &Placeholders) -> Self {
+        let fill = |text: String, (name, value): (&String, &String)| text.replace(name, value);
+        let commands = values.iter().fold(self.commands.clone(), fill);
+        Self { commands, sample: self.sample.clone() }
+    }
 }
 
 /// Returns the command blocks of a page under `docs`.
@@ -28,6 +45,13 @@ pub(super) fn section(name: &str, heading: &str) -> Vec<Step> {
     let text = read_page(name);
     let (_, rest) = text.split_once(&format!("\n{heading}\n")).expect(heading);
     parse_command_blocks(rest.split("\n## ").next().unwrap())
+}
+
+/// Returns the command blocks of the numbered sections.
+pub(super) fn numbered_steps(name: &str) -> Vec<Step> {
+    let text = read_page(name);
+    let numbered = text.split("\n## ").filter(|it| it.starts_with(|c: char| c.is_ascii_digit()));
+    numbered.flat_map(parse_command_blocks).collect()
 }
 
 fn read_page(name: &str) -> String {
@@ -44,16 +68,28 @@ fn parse_command_blocks(text: &str) -> Vec<Step> {
     text.split("```sh\n").skip(1).map(step).collect()
 }
 
-/// Returns whether the output has the sample's lines in order. The width of spaces does not matter,
-/// and `...` at the end of a line matches any text.
-pub(super) fn matches(sample: &str, output: &str) -> bool {
+/// Returns `None` unless the output has the sample's lines in order. The width of spaces does not
+/// matter, `...` at the end of a line matches any text, and a placeholder matches any word.
+pub(super) fn compare(sample: &str, output: &str) -> Option<Placeholders> {
     let normalize = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
-    let mut lines = output.lines().map(normalize);
-    let mut expected = sample.lines().map(normalize).filter(|line| line != "...");
-    expected.all(|expected| match expected.strip_suffix("...") {
-        Some(prefix) => lines.any(|line| line.starts_with(prefix)),
-        None => lines.any(|line| line == expected),
-    })
+    let (mut lines, mut values) = (output.lines().map(normalize), Placeholders::new());
+    for expected in sample.lines().map(normalize).filter(|line| line != "...") {
+        values.extend(lines.find_map(|line| compare_line(&expected, &line))?);
+    }
+    Some(values)
+}
+
+fn compare_line(expected: &str, line: &str) -> Option<Placeholders> {
+    let pairs = expected.split(' ').zip(line.split(' '));
+    let found = pairs.filter(|(name, _)| name.ends_with("_TOKEN"));
+    let values: Placeholders = found.map(|(name, value)| (name.into(), value.into())).collect();
+    let expected =
+        values.iter().fold(expected.to_owned(), |it, (name, value)| it.replace(name, value));
+    let matches = match expected.strip_suffix("...") {
+        Some(prefix) => line.starts_with(prefix),
+        None => line == expected,
+    };
+    matches.then_some(values)
 }
 
 #[test]
@@ -68,8 +104,9 @@ fn sample_belongs_to_directly_preceding_block() {
 #[test]
 fn output_must_contain_sample_lines_in_order() {
     let output = "Node  Status\na     alive  1\nb     failed 2\n";
-    assert!(matches("Node Status\n...\nb failed ...", output));
+    assert!(compare("Node Status\n...\nb failed ...", output).is_some());
+    assert_eq!(compare("b A_TOKEN 2", output).unwrap()["A_TOKEN"], "failed");
     for sample in ["b alive ...", "a alive", "b failed 2\na alive 1"] {
-        assert!(!matches(sample, output), "{sample}");
+        assert!(compare(sample, output).is_none(), "{sample}");
     }
 }

@@ -10,11 +10,11 @@ use std::{
 
 use harness::{Machine, Systemd, tools, wait::pause, within};
 
-use super::page::{self, Step};
+use super::page::{self, Placeholders, Step};
 
 /// Time limit for running one command block, and for retrying a block until it prints the expected
 /// output.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Shell code that prepares the terminal. The shell runs as root, so `sudo` just runs its
 /// arguments. The machines have no SSH server, so `scp` copies files to an outbox directory, and
@@ -72,11 +72,12 @@ impl<'a> Vm<'a> {
     }
 
     /// Runs a documented command block, and checks its output if the page shows a sample.
-    pub(super) fn perform(&self, step: &Step) {
-        match &step.sample {
-            Some(sample) => self.expect(&step.commands, sample),
-            None => drop(self.must(&step.commands)),
-        }
+    pub(super) fn perform(&self, step: &Step) -> Placeholders {
+        let Some(sample) = &step.sample else {
+            self.must(&step.commands);
+            return Placeholders::new();
+        };
+        self.expect(&step.commands, sample)
     }
 
     /// Runs commands that must all succeed at the first attempt, and returns their output.
@@ -88,12 +89,12 @@ impl<'a> Vm<'a> {
 
     /// Repeats commands until they succeed with the expected output, as a person following the
     /// manual would.
-    pub(super) fn expect(&self, commands: &str, sample: &str) {
+    pub(super) fn expect(&self, commands: &str, sample: &str) -> Placeholders {
         let deadline = Instant::now() + COMMAND_TIMEOUT;
         loop {
             let (succeeded, output) = self.run(commands);
-            if succeeded && page::matches(sample, &output) {
-                return;
+            if let Some(values) = page::compare(sample, &output).filter(|_| succeeded) {
+                return values;
             }
             let name = self.name();
             assert!(

@@ -149,6 +149,17 @@ impl Deployment {
         self.kill_process(part);
     }
 
+    /// The program's sidecar listens for three seconds, and must get no call.
+    pub(super) fn run_failing_program(&self, beside: Instance) {
+        let (machine, name) = (self.machine(beside.node()), beside.0.name());
+        let token = self.write_token_file(Part::Sidecar(beside));
+        let flags = format!("-token-file '{}' -name {name} -port 7999", token.display());
+        let output = machine.sh(&format!("consul run {flags} -- sh -c 'sleep 3; exit 3'"));
+        assert_eq!(output.status.code(), Some(3), "{output:?}");
+        let services = get(machine, "/v1/agent/services").unwrap().to_string();
+        assert!(!services.contains(&format!("{name}-7999")), "{services}");
+    }
+
     pub(super) fn set_maintenance(&self, instance: Instance, is_on: bool) {
         let path = format!("/v1/agent/service/maintenance/{instance}?enable={is_on}");
         put(self.machine(instance.node()), &path, &Value::Null);

@@ -33,7 +33,7 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny for `feed` must hold until the end.
-pub(super) const ROUTINE_WORK: [Operation; 27] = [
+pub(super) const ROUTINE_WORK: [Operation; 28] = [
     SetIntention(Source::Any, Service::Api, None),
     SetDefaultPolicy(DefaultPolicy::DenyOnClients),
     SetDefaultPolicy(DefaultPolicy::Allow),
@@ -58,6 +58,7 @@ pub(super) const ROUTINE_WORK: [Operation; 27] = [
     RotateEncryptionKey(Dc::Dc2),
     RestoreSecondary,
     Intrude,
+    RunFailingProgram(Instance(Service::Api, Dc::Dc1, 1)),
     Break(SIDECAR, Fault::TokenDeleted),
     Repair(SIDECAR),
     SetStrict(false),

@@ -69,6 +69,8 @@ pub(super) enum Operation {
     RotateToken(Part, bool),
     /// Gives the servers a new first encryption key, with two rounds of restarts in place.
     RotateEncryptionKey(Dc),
+    /// Starts a program that never listens under `lictor run`, beside this instance.
+    RunFailingProgram(Instance),
 }
 
 type Generator = fn(&mut StdRng, &Model) -> Option<Operation>;
@@ -159,6 +161,7 @@ impl Operation {
                 | Intrude
                 | RotateToken(..)
                 | RotateEncryptionKey(_)
+                | RunFailingProgram(_)
                 | RestoreSecondary
                 | Drain(_)
                 | RenewCertificate
@@ -213,6 +216,7 @@ impl Operation {
             Rebuild | RestoreSecondary if model.faults.is_empty() => {}
             SetStrict(it) if model.faults.is_empty() => model.is_strict = it,
             Intrude | RotateEncryptionKey(_) if model.faults.is_empty() => {}
+            RunFailingProgram(it) if model.faults.is_empty() && !it.is_external() => {}
             DelayWan(millis) => model.wan_round_trip_ms = millis,
             Break(it, fault) if can_break(model, it, fault) => {
                 model.faults.insert(it, fault);
@@ -274,6 +278,7 @@ impl Operation {
             Intrude => teams::intrude(mesh, after),
             RotateToken(part, revokes) => teams::rotate_token(mesh, after, part, revokes),
             RotateEncryptionKey(dc) => secrets::rotate_key(mesh, dc),
+            RunFailingProgram(it) => mesh.run_failing_program(it),
             DelayWan(_) => mesh.delay_wan(after),
             Break(part, fault) => mesh.inject(before, part, fault),
             Repair(part) => mesh.repair(before, part, before.faults[&part]),

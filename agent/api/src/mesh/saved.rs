@@ -185,6 +185,7 @@ macro_rules! omit_fields_from_debug {
     )*};
 }
 omit_fields_from_debug!(MergedConfig, v1::SavedState, v1::SavedCertificate, v1::KeepRequest);
+omit_fields_from_debug!(crate::server::v1::JoinRequest, crate::server::v1::JoinResponse);
 
 #[cfg(test)]
 mod tests {

@@ -27,7 +27,7 @@ use std::{
 use aws_lc_rs::digest;
 use bytes::Bytes;
 use lictor_api::{
-    error::UNVERIFIED_TOKEN,
+    error::{NO_SERVER_FOR_TOKEN, UNVERIFIED_TOKEN},
     types::{
         acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, HIDDEN_SECRET},
         security,
@@ -75,7 +75,7 @@ pub enum AclError {
     #[error(transparent)]
     UnresolvableToken(#[from] UnresolvableToken),
     /// The token is not cached on this client agent, and no server is reachable.
-    #[error("Permission denied: no server is available to resolve the token")]
+    #[error("Permission denied: {NO_SERVER_FOR_TOKEN}")]
     NoServers,
     /// The token is not known in this secondary datacenter, and the primary cannot be asked.
     #[error("{UNVERIFIED_TOKEN}, and the primary datacenter {datacenter:?} {problem}")]

@@ -130,6 +130,12 @@ impl Pool {
         report
     }
 
+    /// Returns this agent's keys, with the primary key first. Empty without encryption.
+    pub fn installed_keys(&self) -> Vec<Key> {
+        let ring = self.0.engine.memberlist().keyring();
+        ring.map(|ring| ring.keys().map(Key::from).collect()).unwrap_or_default()
+    }
+
     fn apply(&self, payload: &[u8]) -> KeyResponse {
         let done = wire::from_slice_lossy(payload)
             .map_err(|error| format!("failed to decode key query: {error}"))

@@ -296,10 +296,10 @@ impl Connections {
         datacenter: &'a str,
     ) -> BoxFuture<'a, io::Result<Connection>> {
         Box::pin(async move {
-            if self.tls.awaits_certificate() {
-                return Err(io::Error::other(
-                    "no certificate from a server yet (auto_encrypt.tls)",
-                ));
+            if self.tls.awaits_certificate()
+                && let Some(problem) = self.tls.certificate_problem()
+            {
+                return Err(io::Error::other(problem));
             }
             let authority = address.to_string().parse().map_err(io::Error::other)?;
             match self.dialer.connect(address).await? {

@@ -4,7 +4,7 @@
 //! Services find the [`Caller`] in the request's extensions.
 //!
 //! If certificates are required, an agent without one may connect only to a server that issues them
-//! (`auto_encrypt.allow_tls`). Such an agent may call only [`RpcLimits::anonymous_path`], and is
+//! (`auto_encrypt.allow_tls`). Such an agent may call only [`RpcLimits::anonymous_paths`], and is
 //! disconnected after a short time.
 //!
 //! Each client's resources are limited: connections per address, handshake time, and streams and
@@ -98,18 +98,18 @@ pub struct RpcLimits {
     pub connections: usize,
     /// TLS handshake timeout (`limits.rpc_handshake_timeout`).
     pub handshake: Duration,
-    /// The only gRPC method that an agent without a certificate may call.
-    pub anonymous_path: &'static str,
+    /// The only gRPC methods that an agent without a certificate may call.
+    pub anonymous_paths: &'static [&'static str],
 }
 
 impl RpcLimits {
     /// Reads the limits from the configuration.
-    pub fn new(config: &RuntimeConfig, anonymous_path: &'static str) -> Self {
+    pub fn new(config: &RuntimeConfig, anonymous_paths: &'static [&'static str]) -> Self {
         let limits = &config.limits;
         Self {
             connections: limits.rpc_max_conns_per_client,
             handshake: limits.rpc_handshake_timeout,
-            anonymous_path,
+            anonymous_paths,
         }
     }
 }
@@ -295,7 +295,7 @@ impl Server {
             request.extensions_mut().insert(caller.clone());
             calls.next_is_raft.store(is_raft(request.uri().path()), Ordering::Relaxed);
             let mut routes = self.routes.clone();
-            let may_call = is_known || request.uri().path() == self.bounds.anonymous_path;
+            let may_call = is_known || self.bounds.anonymous_paths.contains(&request.uri().path());
             if !may_call {
                 tracing::warn!(
                     address = %caller.address,

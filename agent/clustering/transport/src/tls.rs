@@ -15,7 +15,9 @@ pub mod auto_encrypt;
 pub mod internal_rpc;
 pub mod material;
 mod own;
+pub mod pinned;
 pub mod role;
+pub mod server_ca;
 #[cfg(test)]
 #[allow(unreachable_pub, reason = "lictor-testing exports the same file")]
 pub(crate) mod testing;
@@ -64,6 +66,9 @@ pub enum TlsError {
          a client, auto_encrypt.tls"
     )]
     NoCertificate,
+    /// `auto_encrypt.allow_join` lacks the named setting.
+    #[error("auto_encrypt.allow_join needs {0}")]
+    CannotAdmit(&'static str),
     /// rustls rejected the TLS configuration, and the error cannot be attributed to a certificate
     /// file.
     #[error("setting up TLS")]

@@ -80,6 +80,11 @@ impl Child {
         self.child.wait().await.is_ok_and(|status| status.success())
     }
 
+    /// Waits for the child to exit. Cancel safe.
+    pub async fn exit_status(&mut self) -> io::Result<ExitStatus> {
+        self.child.wait().await
+    }
+
     /// Writes `input` to the child's stdin pipe and waits for the child to exit.
     pub async fn wait_with(&mut self, input: &[u8]) -> io::Result<ExitStatus> {
         let feeding = feed(self.child.stdin.take(), input);
@@ -126,7 +131,7 @@ impl Child {
 
     /// Returns the child's PID, which is also the ID of its own group. Returns `None` once the
     /// child has been reaped.
-    fn pid(&self) -> Option<Pid> {
+    pub fn pid(&self) -> Option<Pid> {
         self.child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw)
     }
 
@@ -201,7 +206,7 @@ fn listen(kind: SignalKind) -> anyhow::Result<unix::Signal> {
 
 /// Returns whether this process ignores SIGHUP, as it does under `nohup`. SIGHUP is the lowest bit
 /// of the `SigIgn` mask.
-fn ignores_sighup() -> bool {
+pub fn ignores_sighup() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());

@@ -16,24 +16,26 @@ pub(super) const EXIT_UNKNOWN_COMMAND: u8 = 127;
 
 /// The sections of `lictor -h`. Each element holds a heading and the top-level commands under it.
 const COMMAND_SECTIONS: [(&str, &[&str]); 6] = [
-    ("Get started", &["demo", "init", "agent", "doctor", "explain", "top"]),
+    ("Get started", &["demo", "cluster", "run", "init", "agent", "doctor", "explain", "top"]),
     (
         "Services and mesh",
         &["services", "catalog", "connect", "intention", "config", "maint", "resolve", "claims"],
     ),
     ("Data and automation", &["kv", "lock", "template", "watch", "event", "exec"]),
     ("Cluster", &["members", "join", "leave", "force-leave", "operator", "snapshot", "rtt"]),
-    ("Security", &["acl", "login", "logout", "tls", "keygen", "keyring"]),
+    ("Security", &["acl", "join-token", "login", "logout", "tls", "keygen", "keyring"]),
     ("Tools", &["validate", "reload", "monitor", "info", "debug", "completion", "version"]),
 ];
 
 /// Summaries for `lictor -h` of the top-level words that only group subcommands, such as `kv`.
-const COMMAND_GROUP_SUMMARIES: [(&str, &str); 10] = [
+const COMMAND_GROUP_SUMMARIES: [(&str, &str); 12] = [
     ("acl", "Manage ACL tokens, policies, roles and auth methods"),
     ("catalog", "List datacenters, nodes and services"),
+    ("cluster", "Set up this machine as an agent of a secure cluster"),
     ("config", "Manage config entries"),
     ("connect", "Run sidecars and gateways, and manage the mesh CA"),
     ("intention", "Allow or deny connections between services"),
+    ("join-token", "Manage the tokens with which new agents join"),
     ("kv", "Read and write the key/value store"),
     ("operator", "Manage Raft peers, autopilot and replication"),
     ("services", "Register and deregister services"),

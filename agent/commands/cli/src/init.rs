@@ -1,48 +1,65 @@
-//! `lictor init`: generates the configuration for a cluster that is secure from its first start.
+//! `lictor init`: generates the configuration for a cluster that is secure from its first start,
+//! and for agents that join it later.
 //!
 //! INVARIANT: all contents are generated before the first file is written, nothing is overwritten,
 //! and only the owner can read the files. Paths in the configuration are relative, so an agent's
 //! folder can be copied anywhere.
 
-use std::{fs, os::unix::fs::DirBuilderExt, path::PathBuf, process::ExitCode};
+mod add;
+mod agents;
+mod existing;
+mod files;
+mod script;
 
-use anyhow::{Context, bail};
+use std::{fs, path::PathBuf, process::ExitCode};
+
+use anyhow::{bail, ensure};
 use lictor_api::contract::{DEFAULT_DATACENTER, DEFAULT_DOMAIN};
-use serde_json::json;
+use serde_json::{Value, json};
 
+pub use self::agents::{STRICT_LEAF_CERT_TTL, STRICT_QUOTAS};
 use super::{
     Subcommand, keygen, output,
-    tls::{self, ca, cert},
+    tls::{ca, cert},
 };
+use agents::{
+    Agent, CA_ENCRYPTION_KEY_FILE, CERTIFICATE_VALIDITY_DAYS, Datacenter, Profile, folder_rows,
+    random_uuid,
+};
+use files::{CA_FOLDER, GeneratedFile, MANAGEMENT_TOKEN_FILE};
 
-/// Name of the file with the management token's secret.
-const MANAGEMENT_TOKEN_FILE: &str = "management.token";
-/// Name of the server file with the key that encrypts stored data.
-const CA_ENCRYPTION_KEY_FILE: &str = "ca-encryption.key";
-/// Validity of the agent certificates, in days.
-const CERTIFICATE_VALIDITY_DAYS: u64 = 365;
-
+// The flags have no clap defaults, so that each mode can reject the flags that it does not use.
 #[derive(Debug, clap::Args)]
 pub struct InitCommand {
-    /// Number of servers, 1 to 7; an even number adds no fault tolerance
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
-    servers: u16,
-    /// Number of client agents
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=1000))]
-    clients: u16,
-    /// Datacenter
-    #[arg(long, default_value = DEFAULT_DATACENTER)]
-    datacenter: String,
-    /// DNS domain
-    #[arg(long, default_value = DEFAULT_DOMAIN)]
-    domain: String,
-    /// Address of a server for all agents to join; repeatable
+    /// Number of servers, 1 to 7; 1 by default; an even number adds no fault tolerance
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=7))]
+    servers: Option<u16>,
+    /// Number of client agents; 0 by default
+    #[arg(long, value_parser = clap::value_parser!(u16).range(0..=1000))]
+    clients: Option<u16>,
+    /// Datacenter; dc1 by default, or the primary with -add-client
+    #[arg(long)]
+    datacenter: Option<String>,
+    /// DNS domain; consul by default
+    #[arg(long)]
+    domain: Option<String>,
+    /// Address of a server for the new agents to join; repeatable
     #[arg(long)]
     retry_join: Vec<String>,
-    /// Security profile: consul, or strict for a mesh that several teams share
-    #[arg(long, default_value = "consul", value_parser = ["consul", "strict"])]
-    profile: String,
-    /// Directory to create
+    /// Security profile: consul (the default), or strict for a mesh that several teams share
+    #[arg(long, value_parser = ["consul", "strict"])]
+    profile: Option<String>,
+    /// Add a client agent with this node name to an existing directory
+    #[arg(long, value_name = "NAME")]
+    add_client: Option<String>,
+    /// Add a secondary datacenter with this name to an existing directory
+    #[arg(long, value_name = "DC")]
+    add_datacenter: Option<String>,
+    /// Address of a primary server, for -add-datacenter; repeatable; the hosts in the primary's
+    /// retry_join by default
+    #[arg(long)]
+    retry_join_wan: Vec<String>,
+    /// Directory to create, or to extend with -add-client or -add-datacenter
     dir: PathBuf,
 }
 
@@ -55,188 +72,173 @@ started from these folders use TLS, encrypt gossip, and deny everything that is 
 token or an intention. The strict profile adds the rules that separate teams, and storage quotas.
 Servers encrypt their stored data with the key in ca-encryption.key.
 
+The CA stays offline. For a cluster whose certificates renew automatically, use
+'lictor cluster create'.
+
+-add-client and -add-datacenter add folders to the directory of an earlier run. They also write a
+script that creates the new ACL tokens. Run it on a server of the primary datacenter.
+
 Examples:
   lictor init -profile strict cluster
-  lictor init -servers 3 -retry-join 10.0.0.1 -retry-join 10.0.0.2 -retry-join 10.0.0.3 cluster";
+  lictor init -servers 3 -retry-join 10.0.0.1 -retry-join 10.0.0.2 -retry-join 10.0.0.3 cluster
+  lictor init -add-client web-1 cluster
+  lictor init -add-datacenter dc2 -servers 1 -retry-join 10.1.0.1 cluster
+  lictor init -add-client web-2 -datacenter dc2 cluster";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
-        let dir = self.dir.display();
-        if self.retry_join.is_empty() && self.servers + self.clients > 1 {
-            bail!("Multiple agents need -retry-join with the addresses of the servers");
-        }
-        if fs::symlink_metadata(&self.dir).is_ok() {
-            bail!("{dir} exists already; nothing was changed");
-        }
-        let files = self.generate_files()?;
-        if let Some(parent) = self.dir.parent() {
-            lictor_runtime::files::create_private_directory(parent)
-                .with_context(|| format!("creating {}", parent.display()))?;
-        }
-        // Creating the directory fails if another process created it after the check above. The
-        // cleanup below therefore removes only files that this command wrote.
-        let made = fs::DirBuilder::new().mode(0o700).create(&self.dir);
-        made.with_context(|| format!("creating {dir}"))?;
-        let written = files.iter().try_for_each(|(folder, name, text)| {
-            let folder = self.dir.join(folder);
-            lictor_runtime::files::create_private_directory(&folder)?;
-            tls::create(&folder, name, text, 0o600)
-        });
-        if let Err(error) = written {
-            return Err(match fs::remove_dir_all(&self.dir) {
-                Ok(()) => error,
-                Err(left) => error.context(format!("failed to remove incomplete {dir} ({left})")),
-            });
-        }
-        self.print_next_steps();
+        output::print_line(self.execute()?);
         Ok(ExitCode::SUCCESS)
     }
 }
 
 /// Returns the ACL tokens that the servers create at startup: one for DNS and one for each agent.
-/// Each item of `agents` is the agent's name, whether it is a server, and its token's secret.
-fn initial_tokens(
-    dc: &str,
-    dns: &str,
-    agents: &[(String, bool, String)],
-) -> Vec<serde_json::Value> {
+fn initial_tokens<'a>(dc: &Datacenter, agents: impl Iterator<Item = &'a Agent>) -> Vec<Value> {
     let mut tokens = vec![json!({
-        "Description": "DNS of all agents", "SecretID": dns,
+        "Description": "DNS of all agents", "SecretID": dc.dns_token,
         "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }],
     })];
-    tokens.extend(agents.iter().map(|(name, _, secret)| {
+    tokens.extend(agents.map(|Agent { name, token }| {
         json!({
-            "Description": format!("Agent {name}"), "SecretID": secret,
-            "NodeIdentities": [{ "NodeName": name, "Datacenter": dc }],
+            "Description": format!("Agent {name}"), "SecretID": token,
+            "NodeIdentities": [{ "NodeName": name, "Datacenter": dc.name }],
         })
     }));
     tokens
 }
 
 impl InitCommand {
-    /// Generates all files as (folder, name, contents).
-    fn generate_files(&self) -> anyhow::Result<Vec<(String, String, String)>> {
-        // Lowercase the datacenter name, as agents do. The node identities in the generated tokens
-        // must match it exactly.
-        let (dc, domain) = (&self.datacenter.to_ascii_lowercase(), &self.domain);
+    /// Writes the files, and returns the next steps.
+    fn execute(&self) -> anyhow::Result<String> {
+        ensure!(
+            self.retry_join_wan.is_empty() || self.add_datacenter.is_some(),
+            "-retry-join-wan has no effect without -add-datacenter; remove it"
+        );
+        match (&self.add_client, &self.add_datacenter) {
+            (None, None) => self.create_cluster(),
+            (Some(name), None) => {
+                let unused =
+                    [("servers", self.servers.is_some()), ("clients", self.clients.is_some())];
+                self.check_add_flags("add-client", &unused)?;
+                add::client(self, name)
+            }
+            (None, Some(name)) => {
+                let unused = [("datacenter", self.datacenter.is_some())];
+                self.check_add_flags("add-datacenter", &unused)?;
+                add::datacenter(self, name)
+            }
+            (Some(_), Some(_)) => {
+                bail!("Cannot use both -add-client and -add-datacenter; run one command for each")
+            }
+        }
+    }
+
+    /// Each item of `unused` is a flag that `mode` does not use, and whether it was given.
+    fn check_add_flags(&self, mode: &str, unused: &[(&str, bool)]) -> anyhow::Result<()> {
+        for (flag, is_given) in unused.iter().copied() {
+            ensure!(!is_given, "-{flag} has no effect with -{mode}; remove it");
+        }
+        for (flag, value) in [("domain", &self.domain), ("profile", &self.profile)] {
+            ensure!(
+                value.is_none(),
+                "-{flag} has no effect with -{mode}, which keeps the cluster's {flag}; remove it"
+            );
+        }
+        for (flag, addresses) in
+            [("retry-join", &self.retry_join), ("retry-join-wan", &self.retry_join_wan)]
+        {
+            ensure!(
+                addresses.iter().all(|address| !address.trim().is_empty()),
+                "-{flag} is empty; pass the address of a server"
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the requested servers and client agents, with `prefix` before each name.
+    fn agents(&self, prefix: &str) -> (Vec<Agent>, Vec<Agent>) {
+        (
+            Agent::numbered(&format!("{prefix}server"), self.servers.unwrap_or(1)),
+            Agent::numbered(&format!("{prefix}client"), self.clients.unwrap_or(0)),
+        )
+    }
+
+    fn create_cluster(&self) -> anyhow::Result<String> {
+        let (servers, clients) = self.agents("");
+        if self.retry_join.is_empty() && servers.len() + clients.len() > 1 {
+            bail!("Multiple agents need -retry-join with the addresses of the servers");
+        }
+        if fs::symlink_metadata(&self.dir).is_ok() {
+            bail!(
+                "{} exists already; nothing was changed. To extend it, use -add-client or \
+                 -add-datacenter",
+                self.dir.display()
+            );
+        }
+        files::create_directory(&self.dir, &self.generate_files(&servers, &clients)?)?;
+        Ok(self.next_steps(&servers, &clients))
+    }
+
+    fn generate_files(
+        &self,
+        servers: &[Agent],
+        clients: &[Agent],
+    ) -> anyhow::Result<Vec<GeneratedFile>> {
+        let domain = self.domain.as_deref().unwrap_or(DEFAULT_DOMAIN);
         let authority = ca::CreateCommand {
             days: 5 * CERTIFICATE_VALIDITY_DAYS,
-            domain: domain.clone(),
+            domain: domain.to_owned(),
             ..Default::default()
         }
         .generate_certificate()?;
-        // Use the file names that `tls cert create` looks for.
-        let [ca, ca_key] = ["", "-key"].map(|part| format!("{domain}-agent-ca{part}.pem"));
+        let [ca, ca_key] = files::ca_file_names(domain);
         let issuer =
             cert::read_authority((&ca, &authority.certificate), (&ca_key, &authority.key))?;
-        let gossip = keygen::generate_gossip_key()?.expose_base64();
-        let ca_encryption = keygen::generate_gossip_key()?.expose_base64();
-        let secret = || uuid::Uuid::new_v4().to_string();
-        let (management, dns) = (secret(), secret());
-        let servers = (1..=self.servers).map(|i| (format!("server-{i}"), true));
-        let clients = (1..=self.clients).map(|i| (format!("client-{i}"), false));
-        let agents: Vec<_> =
-            servers.chain(clients).map(|(name, server)| (name, server, secret())).collect();
-
-        let initial = initial_tokens(dc, &dns, &agents);
-
-        let mut files = vec![
-            (String::new(), MANAGEMENT_TOKEN_FILE.to_owned(), format!("{management}\n")),
-            ("ca".to_owned(), ca, authority.certificate.clone()),
-            ("ca".to_owned(), ca_key, authority.key.clone()),
-        ];
-        for (name, server, token) in &agents {
-            let server = *server;
-            let request = cert::CreateCommand {
-                server,
-                client: !server,
-                dc: dc.clone(),
-                domain: domain.clone(),
-                node: server.then(|| name.clone()),
-                days: CERTIFICATE_VALIDITY_DAYS,
-                ..Default::default()
-            };
-            let pair = request.generate_certificate(&issuer)?;
-            let mut config = json!({
-                "node_name": name,
-                "server": server,
-                "datacenter": dc,
-                "domain": domain,
-                "data_dir": "data",
-                "retry_join": self.retry_join,
-                "encrypt": gossip,
-                "acl": {
-                    "enabled": true,
-                    "default_policy": "deny",
-                    "tokens": { "agent": token, "dns": dns },
-                },
-                "tls": {
-                    "defaults": { "ca_file": "ca.pem", "cert_file": "cert.pem", "key_file": "key.pem" },
-                    "internal_rpc": {
-                        "verify_incoming": true, "verify_outgoing": true, "verify_server_hostname": true,
-                    },
-                },
-            });
-            if server {
-                config["acl"]["tokens"]["initial_management"] = management.clone().into();
-                config["acl"]["initial_tokens"] = initial.clone().into();
-                config["bootstrap_expect"] = self.servers.into();
-                config["default_intention_policy"] = "deny".into();
-                config["connect"] = json!({ "ca_encryption_key_file": CA_ENCRYPTION_KEY_FILE });
-                self.add_profile(&mut config);
-                let text = format!("{ca_encryption}\n");
-                files.push((name.clone(), CA_ENCRYPTION_KEY_FILE.to_owned(), text));
-            }
-            let own = [
-                // The name `agent.json` must sort before `data_dir.json`. The Debian package uses
-                // that file to override the data directory, and later files take precedence.
-                ("agent.json", format!("{config:#}\n")),
-                ("ca.pem", authority.certificate.clone()),
-                ("cert.pem", pair.certificate),
-                ("key.pem", pair.key),
-            ];
-            files.extend(own.map(|(file, text)| (name.clone(), file.to_owned(), text)));
-        }
-        Ok(files)
-    }
-
-    fn add_profile(&self, server: &mut serde_json::Value) {
-        if self.profile == "strict" {
-            server["security"] = json!({ "profile": self.profile });
-            // The chart sets the same lifetime and quotas.
-            server["connect"]["ca_config"] = json!({ "leaf_cert_ttl": "24h" });
-            server["limits"]["quotas"] = json!({
-                "kv_bytes": 64 << 20, "nodes": 10_000, "services": 100_000, "checks": 100_000,
-                "sessions": 10_000,
-            });
-        }
-    }
-
-    fn print_next_steps(&self) {
-        let dir = self.dir.display();
-        let folders = |kind: &str, count: u16| match count {
-            1 => format!("{kind}-1"),
-            _ => format!("{kind}-1 to {kind}-{count}"),
+        let datacenter = Datacenter {
+            name: self.datacenter.as_deref().unwrap_or(DEFAULT_DATACENTER).to_ascii_lowercase(),
+            primary: None,
+            domain: domain.to_owned(),
+            retry_join: self.retry_join.clone(),
+            gossip_key: keygen::generate_gossip_key()?.expose_base64(),
+            dns_token: random_uuid(),
+            ca_certificate: authority.certificate.clone(),
+            issuer,
         };
-        let mut rows =
-            vec![output::table_row([&folders("server", self.servers), "a folder per server"])];
-        if self.clients > 0 {
-            rows.push(output::table_row([
-                &folders("client", self.clients),
-                "a folder per client agent",
-            ]));
-        }
+        let profile = match self.profile.as_deref() {
+            Some("strict") => Profile::strict(),
+            _ => Profile::default(),
+        };
+        let management = random_uuid();
+        let initial = initial_tokens(&datacenter, servers.iter().chain(clients));
+
+        let mut generated = vec![
+            GeneratedFile::new("", MANAGEMENT_TOKEN_FILE, format!("{management}\n")),
+            GeneratedFile::new(CA_FOLDER, &ca, authority.certificate),
+            GeneratedFile::new(CA_FOLDER, &ca_key, authority.key),
+        ];
+        generated.extend(datacenter.server_files(servers, &profile, |config| {
+            config["acl"]["tokens"]["initial_management"] = management.clone().into();
+            config["acl"]["initial_tokens"] = initial.clone().into();
+        })?);
+        generated.extend(datacenter.client_files(clients)?);
+        Ok(generated)
+    }
+
+    fn next_steps(&self, servers: &[Agent], clients: &[Agent]) -> String {
+        let dir = self.dir.display();
+        let mut rows = folder_rows(servers, clients);
         rows.push(output::table_row([
             MANAGEMENT_TOKEN_FILE,
             "management token with full access; keep it safe",
         ]));
         rows.push(output::table_row([
-            "ca",
+            CA_FOLDER,
             "CA that signs certificates; do not copy it to the agents",
         ]));
-        output::print_line(format!("Created {dir} with\n"));
-        output::print_table(&rows);
-        output::print_line(format!(
-            "
+        let table = output::render_table(&rows);
+        format!(
+            "Created {dir} with
+
+{table}
 Back up {dir}/server-1/{CA_ENCRYPTION_KEY_FILE}. Servers need it to start and to restore a snapshot.
 
 Copy each folder to its machine, and start the agent in it:
@@ -263,6 +265,9 @@ the service is not registered. The service's sidecar needs the same token in CON
 
 The agents' certificates expire after {CERTIFICATE_VALIDITY_DAYS} days. To renew them, run 'lictor tls cert create'
 in {dir}/ca, install the new files and run 'lictor reload'."
-        ));
+        )
     }
 }
+
+#[cfg(test)]
+mod tests;

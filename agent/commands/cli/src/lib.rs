@@ -28,6 +28,7 @@ mod hints;
 pub mod info;
 pub mod init;
 pub mod intention;
+pub mod join_token;
 pub mod keygen;
 pub mod keyring;
 pub mod kv;
@@ -190,6 +191,9 @@ pub static COMMANDS: &[CommandEntry] = &[
     command_entry::<intention::plan::PlanCommand>(),
     command_entry::<intention::suggest::SuggestCommand>(),
     command_entry::<requests::JoinCommand>(),
+    command_entry::<join_token::CreateCommand>(),
+    command_entry::<join_token::DeleteCommand>(),
+    command_entry::<join_token::ListCommand>(),
     command_entry::<keyring::KeyringCommand>(),
     command_entry::<keygen::KeygenCommand>(),
     command_entry::<kv::delete::KvDeleteCommand>(),

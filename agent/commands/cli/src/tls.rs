@@ -33,7 +33,7 @@ pub struct CertificateAndKey {
 
 impl CertificateAndKey {
     /// Writes `NAME.pem` and `NAME-key.pem` to `dir`. On error, writes neither.
-    fn save(&self, dir: &Path, name: &str) -> anyhow::Result<()> {
+    pub fn save(&self, dir: &Path, name: &str) -> anyhow::Result<()> {
         let (certificate, key) = (format!("{name}.pem"), format!("{name}-key.pem"));
         create(dir, &certificate, &self.certificate, 0o644)?;
         if let Err(error) = create(dir, &key, &self.key, 0o600) {

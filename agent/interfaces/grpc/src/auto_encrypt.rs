@@ -1,12 +1,15 @@
 //! Client and server side of `lictor.server.v1.AutoEncrypt`, which issues certificates to client
 //! agents.
 //!
-//! With ACLs enabled, the request needs a token with `node:write` on the requested node.
+//! With ACLs enabled, the request needs a token with `node:write` on the requested node. A new agent
+//! gets that token from `Join`.
 //!
-//! INVARIANT: [`SIGN_PATH`] is the only method that an agent without a certificate may call.
+//! INVARIANT: an agent without a certificate may call only the methods in [`ANONYMOUS_PATHS`].
 //! `lictor_transport::listener` rejects all others. The issued certificate identifies a client
 //! agent, never a server. The roots and the signing key are replicated, so every server signs
 //! locally.
+
+mod join;
 
 use std::{
     io,
@@ -17,8 +20,10 @@ use std::{
 
 use lictor_api::{
     Secret,
+    error::{REJOIN_ADVICE, UNKNOWN_AGENT_TOKEN},
     mesh::ACL_TOKEN,
     names::prefix,
+    query::Consistency,
     server::{
         PROTOCOL_VERSION,
         v1::{self, auto_encrypt_client::AutoEncryptClient, auto_encrypt_server},
@@ -28,7 +33,7 @@ use lictor_api::{
         security::{Rule, SecuritySettings, Violation},
     },
 };
-use lictor_cluster::acl::Acl;
+use lictor_cluster::acl::{Acl, AclError};
 use lictor_core::acl::{self, Access};
 use lictor_node::Agent;
 use lictor_server::ca::CaError;
@@ -40,12 +45,13 @@ use lictor_transport::{
 };
 use rustls::AlertDescription;
 use tokio::time::timeout;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::{MAX_CONFIGURATION_BYTES, ResponseFuture, check_request_limits};
 
-/// The only method that a client may call without a certificate.
-pub const SIGN_PATH: &str = "/lictor.server.v1.AutoEncrypt/Sign";
+/// The methods that an agent may call without a certificate.
+pub const ANONYMOUS_PATHS: &[&str] =
+    &["/lictor.server.v1.AutoEncrypt/Sign", "/lictor.server.v1.AutoEncrypt/Join"];
 /// Timeout of a `Sign` call. It must exceed the seven seconds that a new server may wait for its CA
 /// to be initialized.
 const SIGN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -96,8 +102,9 @@ impl AutoEncrypt {
             let violation = check_suffixes(&request, &config.auto_encrypt.dns_suffixes, &settings);
             let allowed = self.agent.violations.enforce(&caller, Vec::from_iter(violation));
             allowed.map_err(|error| Status::permission_denied(error.to_string()))?;
-            let signed =
-                authority.sign_agent(&request).await.map_err(|error| ca_error_status(&error))?;
+            let max_lifetime = self.agent.extend_node_token(&caller, &request.node).await;
+            let signed = authority.sign_agent(&request, max_lifetime).await;
+            let signed = signed.map_err(|error| ca_error_status(&error))?;
             tracing::info!(node = request.node, "issued a certificate to a client agent");
             Ok(Response::new(v1::SignResponse {
                 chain: signed.chain.into_iter().map(Into::into).collect(),
@@ -114,6 +121,13 @@ impl auto_encrypt_server::AutoEncrypt for AutoEncrypt {
     ) -> ResponseFuture<'b, v1::SignResponse> {
         self.handle_sign(request)
     }
+
+    fn join<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::JoinRequest>,
+    ) -> ResponseFuture<'b, v1::JoinResponse> {
+        join::handle(&self.agent, request.into_inner())
+    }
 }
 
 /// Checks that `token` has `node:write` on `node`. Always succeeds when ACLs are disabled.
@@ -128,8 +142,17 @@ async fn authorize(
     // Fall back to the anonymous token, because other agents must not get the permissions of this
     // server's default token.
     let token = token.map_or(ANONYMOUS_SECRET, Secret::expose);
-    let caller = agent.acl.caller(Some(token)).await;
-    let (_, caller) = caller.map_err(|error| Status::unauthenticated(error.to_string()))?;
+    let mut caller = agent.acl.caller(Some(token)).await;
+    if let (Err(_), Some(server)) = (&caller, agent.server()) {
+        // This server may not have applied the join that created the token.
+        let caught_up = server.barrier(Consistency::Default).await;
+        caught_up.map_err(|error| Status::unavailable(error.to_string()))?;
+        caller = agent.acl.caller(Some(token)).await;
+    }
+    let (_, caller) = caller.map_err(|error| match error {
+        AclError::NoPrimary { .. } => Status::unavailable(error.to_string()),
+        _ => Status::unauthenticated(error.to_string()),
+    })?;
     agent.audit_caller(&caller);
     let access = Access::Node { name: &node.into(), write: true, synthetic: false };
     caller.authorize(&access).map_err(|error| Status::permission_denied(error.to_string()))?;
@@ -243,6 +266,8 @@ pub enum SignError {
     /// The server rejected the request, or the call failed.
     #[error("server {server} failed to sign the certificate: {reason}")]
     Refused { server: SocketAddr, reason: String },
+    #[error("{UNKNOWN_AGENT_TOKEN}; {REJOIN_ADVICE} (server {server}: {reason})")]
+    UnknownToken { server: SocketAddr, reason: String },
 }
 
 /// An [`Issuer`] that requests a client agent's certificate from each server in the gossip pool in
@@ -289,6 +314,9 @@ impl SigningServers {
                 let chain = response.chain.iter().map(|certificate| certificate.to_vec()).collect();
                 Ok(SignedCertificate { chain, not_after: response.not_after })
             }
+            Ok(Err(status)) if status.code() == Code::Unauthenticated => {
+                Err(SignError::UnknownToken { server, reason: status.message().to_owned() })
+            }
             Ok(Err(status)) => Err(refused(status.message().to_owned())),
             Err(_) => Err(refused("request timed out".to_owned())),
         }
@@ -318,10 +346,16 @@ impl Issuer for SigningServers {
         for server in self.servers.to_try(&message.datacenter) {
             match self.request_certificate(server.address, message.clone()).await {
                 Ok(signed) => return Ok(signed),
+                // An unreachable server must not hide a rejection.
+                Err(_) if Self::is_token_unknown(&last) => {}
                 Err(error) => last = error,
             }
         }
         Err(last)
+    }
+
+    fn is_token_unknown(error: &SignError) -> bool {
+        matches!(error, SignError::UnknownToken { .. })
     }
 }
 

@@ -33,8 +33,12 @@ const PARAMETERS: [&str; 13] = [
     "wan",
 ];
 /// Users sometimes put a token's secret into these paths, in place of its accessor ID or purpose.
-const TOKEN_PATHS: [&str; 3] =
-    ["/v1/acl/token/", "/v1/agent/token/", "/v1/internal/token-proxies/"];
+const TOKEN_PATHS: [&str; 4] = [
+    "/v1/acl/token/",
+    "/v1/agent/token/",
+    "/v1/internal/token-proxies/",
+    "/v1/operator/join-token/",
+];
 /// Some of these handlers write without [`note_commit`], so a server error may follow a change.
 const DIRECT_WRITE_PATHS: [&str; 3] = ["/v1/connect/ca/", "/v1/operator/", "/v1/snapshot"];
 
@@ -50,6 +54,7 @@ pub(crate) fn begin(agent: &Agent, request: &Request) -> Record {
             (tail.strip_suffix("/clone").unwrap_or(tail), operation.len() - tail.len());
         let is_public = matches!(name, "" | "self")
             || Purpose::from_name(name).is_some()
+            || agent.store.snapshot().acl.join_token(name).is_some()
             || agent.store.snapshot().acl.token(name).is_some();
         if !is_public {
             operation.replace_range(start..start + name.len(), HIDDEN_SECRET);

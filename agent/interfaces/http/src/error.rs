@@ -225,6 +225,10 @@ errors! {
     AclRules(#[source] RulesError) = INTERNAL_SERVER_ERROR("Invalid Policy: failed to parse ACL rules: {0}");
     /// The requested ACL object does not exist.
     AclNotFound(&'static str) = NOT_FOUND("Requested {0} does not exist: ACL not found");
+    /// A join token cannot be created.
+    JoinToken(#[from] lictor_node::join::JoinError) = BAD_REQUEST("{0}");
+    /// The path is not quoted, because it may contain a whole token.
+    NoJoinToken = NOT_FOUND("no join token has this ID; see 'lictor join-token list'");
     /// The ACL object to delete does not exist.
     AclNothingToDelete(&'static str) = NOT_FOUND("Cannot find {0} to delete");
     /// A linked policy or role does not exist.

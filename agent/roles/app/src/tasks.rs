@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use lictor_api::contract::TAG_CLUSTER;
 use lictor_consensus::PeerDirectory;
 use lictor_dns::Remote;
-use lictor_grpc::auto_encrypt::{SIGN_PATH, SigningServers};
+use lictor_grpc::auto_encrypt::{ANONYMOUS_PATHS, SigningServers};
 use lictor_http::{Api, routes::Route};
 use lictor_local::{
     anti_entropy, check_states,
@@ -366,7 +366,7 @@ impl BackgroundTasks {
         let Self { agent, tasks, .. } = self;
         let services = lictor_grpc::server_services(&self.api(), &role.server, tasks.shutdown());
         let (tls, bounds) =
-            (agent.tls.rpc.clone(), RpcLimits::new(&agent.config.load(), SIGN_PATH));
+            (agent.tls.rpc.clone(), RpcLimits::new(&agent.config.load(), ANONYMOUS_PATHS));
         let serving = listener::serve(listener, tls, services, bounds, tasks.clone());
         // If the accept task fails, the agent stops, because a server that other servers cannot
         // reach must not stay the leader. Each connection runs in its own task, so a panic in a

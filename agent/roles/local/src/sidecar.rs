@@ -5,7 +5,7 @@
 
 use lictor_api::{
     GoDuration, ServiceId, ServiceName,
-    contract::{SIDECAR_LISTENING_CHECK, SIDECAR_PROXY_SUFFIX},
+    contract::{SIDECAR_ALIAS_CHECK, SIDECAR_LISTENING_CHECK, SIDECAR_PROXY_SUFFIX},
     types::{
         agent::{CheckDefinition, ServiceDefinition},
         catalog::ServiceKind,
@@ -117,7 +117,7 @@ fn default_checks(parent: &ServiceDefinition, sidecar: &ServiceDefinition) -> Ve
         ..CheckDefinition::default()
     };
     let aliasing = CheckDefinition {
-        name: format!("Connect Sidecar Aliasing {}", parent.id),
+        name: format!("{SIDECAR_ALIAS_CHECK}{}", parent.id),
         alias_service: parent.id.clone(),
         ..CheckDefinition::default()
     };

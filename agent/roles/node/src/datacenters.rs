@@ -51,6 +51,11 @@ impl Agent {
         known.union(&failed).filter(|name| !alive.contains(*name)).cloned().collect()
     }
 
+    /// Returns whether this is the agent's own datacenter, or the WAN pool has one of its servers.
+    pub(crate) fn has_datacenter(&self, name: &str) -> bool {
+        name == self.forwarder.datacenter() || self.gossiped_datacenters().has_server_in(name)
+    }
+
     /// The leader's task. Never returns.
     pub async fn record_datacenters(&self) {
         loop {

@@ -48,6 +48,7 @@ mod datacenters;
 pub mod default_policy;
 pub mod events;
 pub mod gauges;
+pub mod join;
 mod kubernetes;
 pub mod pools;
 pub mod protected_addresses;

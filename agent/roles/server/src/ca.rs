@@ -430,7 +430,11 @@ impl MeshCa {
 
     /// Signs a client agent's certificate request (`auto_encrypt`). The caller must have authorized
     /// the node name.
-    pub async fn sign_agent(&self, request: &SignRequest) -> Result<SignedCertificate, CaError> {
+    pub async fn sign_agent(
+        &self,
+        request: &SignRequest,
+        max_lifetime: Option<Duration>,
+    ) -> Result<SignedCertificate, CaError> {
         sign::check_agent_names(&request.node, &request.dns_san)?;
         let limited_identity = format!("agent/{}", request.node);
         let ca = self.wait_for_signing_slot(&limited_identity, Priority::Urgent).await?;
@@ -442,6 +446,7 @@ impl MeshCa {
             datacenter: &self.datacenter,
             node: &request.node,
             names: &names,
+            max_lifetime,
         };
         let issued = issue(&ca, &key, identity).await?;
         self.audit_certificate("agent", &request.node, &issued.chain[0], None);

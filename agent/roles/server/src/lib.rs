@@ -546,6 +546,7 @@ fn command_latency_metric(command: &Command) -> Option<&'static Sample> {
         | Command::VirtualAddress(_)
         | Command::SetSecurityProfile(_)
         | Command::Holder(_)
+        | Command::Join(_)
         | Command::ServiceRoutes(_) => None,
     }
 }

@@ -69,7 +69,7 @@ impl TestServer {
         let server = Arc::new(Server::new(store, consensus, peers, Duration::from_secs(7)));
         let shutdown = CancellationToken::new();
         let routes = crate::peer_service::server_to_server_routes(&server);
-        let bounds = RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_path: "" };
+        let bounds = RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_paths: &[] };
         let tls = Arc::default();
         let serving = serve(listener, tls, routes, bounds, Tasks::until(shutdown.clone()));
         let known = KnownServer {

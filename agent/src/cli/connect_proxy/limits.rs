@@ -19,12 +19,12 @@ impl LimitFlags {
     }
 
     /// Returns the memory limit of the process in bytes, or 0 if it is unknown.
-    pub(super) fn memory_bytes(&self) -> u64 {
+    pub(crate) fn memory_bytes(&self) -> u64 {
         let detect = lictor_runtime::memory::memory_bytes;
         self.memory_mib.map_or_else(detect, |mib| u64::from(mib) << 20)
     }
 
-    pub(super) fn limits(&self) -> Limits {
+    pub(crate) fn limits(&self) -> Limits {
         let defaults = Limits::default();
         let given = self.max_connections.map(|count| count as usize);
         Limits { max_connections: given.unwrap_or(defaults.max_connections), ..defaults }

@@ -18,6 +18,7 @@ pub mod coordinate;
 mod disk_usage;
 pub mod gateway_record;
 pub mod holder;
+pub mod join;
 pub mod kv;
 pub mod observed_calls;
 pub mod prepared_query;
@@ -43,8 +44,8 @@ use serde::{Deserialize, Serialize};
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
     feature_level::{
-        ACL_AND_CLUSTER_ID_LEVEL, CONSUL_ORIGIN_LEVEL, HOLDERS_LEVEL, PREPARED_QUERY_LEVEL,
-        SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL,
+        ACL_AND_CLUSTER_ID_LEVEL, CONSUL_ORIGIN_LEVEL, HOLDERS_LEVEL, JOIN_TOKENS_LEVEL,
+        PREPARED_QUERY_LEVEL, SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL,
     },
     msgpack::{self, DecodeError},
     state::{
@@ -62,6 +63,7 @@ pub use config_entry::{ConfigEntryCommand, IntentionCommand};
 pub use coordinate::CoordinateCommand;
 pub use disk_usage::DiskUsageClass;
 pub use holder::HolderCommand;
+pub use join::JoinCommand;
 pub use kv::KvCommand;
 pub use observed_calls::ObservedCallsCommand;
 pub use prepared_query::PreparedQueryCommand;
@@ -115,6 +117,8 @@ pub enum Command {
     SetSecurityProfile(SecuritySettings),
     /// Record or revoke the holders of mesh certificates.
     Holder(Box<HolderCommand>),
+    /// Change join tokens, and the ACL tokens of the agents that used them.
+    Join(Box<JoinCommand>),
 }
 
 /// Result of a command.
@@ -256,6 +260,7 @@ impl Command {
             Self::PreparedQuery(_) => PREPARED_QUERY_LEVEL,
             Self::SetSecurityProfile(_) => SECURITY_PROFILE_LEVEL,
             Self::Holder(_) => HOLDERS_LEVEL,
+            Self::Join(_) => JOIN_TOKENS_LEVEL,
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
             Self::ObservedCalls(command) => command.feature_level(),
             Self::Restore(RestoreCommand::RecordConsulOrigin) => CONSUL_ORIGIN_LEVEL,
@@ -347,6 +352,7 @@ pub fn apply(
         Command::GatewayRecords(changes) => gateway_record::apply(state, change, *changes),
         Command::ObservedCalls(command) => observed_calls::apply(state, &command),
         Command::Holder(command) => holder::apply(state, change, *command),
+        Command::Join(command) => join::apply(state, change, *command),
     };
     if let Some(before) = revoked_pods {
         holder::copy_from_catalog(state, change, &before);

@@ -252,6 +252,9 @@ fn tls(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
         restart {
             tls: "auto_encrypt.tls",
             allow_tls: "auto_encrypt.allow_tls",
+            allow_join: "auto_encrypt.allow_join",
+            cert_ttl: "auto_encrypt.cert_ttl",
+            node_token_ttl: "auto_encrypt.node_token_ttl",
             dns_san: "auto_encrypt.dns_san",
             dns_suffixes: "auto_encrypt.dns_suffixes",
             ip_san: "auto_encrypt.ip_san",

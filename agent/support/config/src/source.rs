@@ -617,8 +617,8 @@ section! {
             dns_config: DnsConfig { block },
         }
         "Ignored keys" {
-            /// Servers do not configure client agents. Use `auto_encrypt` for certificates, and
-            /// files for the gossip key and ACL settings.
+            /// To get a client's certificate, gossip key and ACL token from the servers, use
+            /// `lictor cluster join` with a join token.
             auto_config: Option<Value> { ignored, example: r#"{"enabled":true}"# },
             /// HashiCorp Cloud Platform (HCP) integration.
             cloud: Option<Value> { ignored, example: r#"{"resource_id":"x"}"# },

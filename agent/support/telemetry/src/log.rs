@@ -103,7 +103,15 @@ pub enum FollowError {
 /// # Errors
 /// Fails if the file or syslog cannot be opened, or if logging has already been started.
 pub fn start(log: &Log) -> Result<LogHandle, StartError> {
-    let mut outputs: Vec<Box<dyn Write + Send>> = vec![Box::new(io::stdout())];
+    start_with_console(log, Box::new(io::stdout()))
+}
+
+/// Like [`start`], but writes to `console` in place of stdout.
+pub fn start_with_console(
+    log: &Log,
+    console: Box<dyn Write + Send>,
+) -> Result<LogHandle, StartError> {
+    let mut outputs = vec![console];
     if let Some(path) = &log.file {
         let file = LogFile::open(path, log.rotation);
         let file = file.map_err(|source| StartError::File { path: path.clone(), source })?;

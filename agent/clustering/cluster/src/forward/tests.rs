@@ -111,7 +111,7 @@ impl SilentServer {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let bounds =
-            RpcLimits { connections: 0, handshake: Duration::from_secs(5), anonymous_path: "" };
+            RpcLimits { connections: 0, handshake: Duration::from_secs(5), anonymous_paths: &[] };
         let routes = Routes::new(self.clone());
         tokio::spawn(serve(listener, Arc::default(), routes, bounds, Tasks::new()));
         address

@@ -174,7 +174,7 @@ impl HeartbeatFixture {
             Listener::Other(Box::new(self.port.clone())),
             Arc::default(),
             Routes::new(RaftServer::new(self.mock.clone())),
-            RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_path: "" },
+            RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_paths: &[] },
             self.server.clone(),
         );
         self.server.spawn("test.server", serving);

@@ -222,7 +222,7 @@ async fn rejects_copy_of_running_server() {
 
     let consensus = Consensus::start(own.clone(), Arc::default()).await.unwrap();
     let (port, routes) = (Tasks::new(), Routes::new(consensus.service()));
-    let bounds = RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_path: "" };
+    let bounds = RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_paths: &[] };
     let serving = tokio::spawn(serve(listener, Arc::default(), routes, bounds, port.clone()));
     let data_dir = Some(copy.path().to_owned());
     let text = start_error(RaftSettings { address: elsewhere, data_dir, ..own }).await;

@@ -86,7 +86,7 @@ impl TestServer {
             Listener::Other(Box::new(MemoryListener(Arc::new(tokio::sync::Mutex::new(receiver))))),
             Arc::default(),
             Routes::new(consensus.service()),
-            RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_path: "" },
+            RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_paths: &[] },
             port.clone(),
         );
         port.spawn("test.port", serving);

@@ -45,7 +45,7 @@ async fn transfer_after_damage(leader_keys: &[u8], learner_keys: &[u8]) {
     let store = Arc::new(Store::default());
     let learner = Consensus::start(new, store.clone()).await.unwrap();
     let (port, routes) = (Tasks::new(), Routes::new(learner.service()));
-    let bounds = RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_path: "" };
+    let bounds = RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_paths: &[] };
     let serving = tokio::spawn(serve(listener, Arc::default(), routes, bounds, port.clone()));
 
     leader.add_learner(&peer).await.unwrap();

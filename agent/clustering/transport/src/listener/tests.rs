@@ -38,7 +38,7 @@ async fn receives_data(stream: &mut TcpStream) -> bool {
 #[tokio::test]
 async fn limits_connections_per_address() {
     for limit in [2, 0] {
-        let bounds = RpcLimits { connections: limit, handshake: DEADLINE, anonymous_path: "" };
+        let bounds = RpcLimits { connections: limit, handshake: DEADLINE, anonymous_paths: &[] };
         let (address, shutdown) = listen(InternalRpc::default(), bounds).await;
         let mut open = Vec::new();
         for _ in 0..2 {
@@ -58,7 +58,7 @@ async fn closes_connection_after_handshake_timeout() {
     ca.issue("server", &["server.dc1.consul"], SystemTime::now() + DAY);
     let tls = InternalRpc::load(&ca.config("server", true, |_| {})).unwrap();
     let handshake = Duration::from_millis(20);
-    let bounds = RpcLimits { connections: 0, handshake, anonymous_path: "" };
+    let bounds = RpcLimits { connections: 0, handshake, anonymous_paths: &[] };
     let (address, shutdown) = listen(tls, bounds).await;
     let mut silent = TcpStream::connect(address).await.unwrap();
     assert!(!receives_data(&mut silent).await);
@@ -73,7 +73,7 @@ async fn connection_is_not_reused_for_another_datacenter() {
         ca.issue(file, &[name], SystemTime::now() + DAY);
         InternalRpc::load(&ca.config(file, true, |_| {})).unwrap()
     };
-    let bounds = RpcLimits { connections: 0, handshake: DEADLINE, anonymous_path: "" };
+    let bounds = RpcLimits { connections: 0, handshake: DEADLINE, anonymous_paths: &[] };
     let (address, shutdown) = listen(load("far", "server.dc2.consul"), bounds).await;
     let own = Arc::new(load("own", "server.dc1.consul"));
     let connections = Arc::new(connections::Connections::new(own));
@@ -131,7 +131,7 @@ async fn cancelled_calls_during_stall_do_not_fail_others() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async move {
             let listener = TcpListener::from_std(listener).unwrap();
-            let bounds = RpcLimits { connections: 0, handshake: DEADLINE, anonymous_path: "" };
+            let bounds = RpcLimits { connections: 0, handshake: DEADLINE, anonymous_paths: &[] };
             serve(listener, Arc::default(), Routes::new(service), bounds, serving).await;
         });
     });
@@ -195,7 +195,7 @@ async fn only_raft_calls_run_on_the_runtime_that_accepts() {
     let address = listener.local_addr().unwrap();
     let tasks = Tasks::new().on(&Handle::current());
     let routes = Routes::new(ThreadName::<true>).add_service(ThreadName::<false>);
-    let bounds = RpcLimits { connections: 0, handshake: DEADLINE, anonymous_path: "" };
+    let bounds = RpcLimits { connections: 0, handshake: DEADLINE, anonymous_paths: &[] };
     let serving = serve(listener, Arc::default(), routes, bounds, tasks.clone());
     tasks.on(cluster.handle()).spawn("rpc.accept", serving);
     let stream = TcpStream::connect(address).await.unwrap();

@@ -23,7 +23,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{InternalRpc, TlsError, material::Identity};
+use super::{InternalRpc, TlsError, internal_rpc::RequestFailure, material::Identity};
 
 /// Backoff range for failed requests.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,6 +60,11 @@ pub trait Issuer {
         &self,
         request: SignRequest,
     ) -> impl Future<Output = Result<SignedCertificate, Self::Error>> + Send;
+
+    /// Returns whether the servers do not know the agent's token.
+    fn is_token_unknown(_: &Self::Error) -> bool {
+        false
+    }
 }
 
 /// A failure to obtain a certificate. Any previous certificate remains in use, and [`maintain_certificate`]
@@ -137,7 +142,12 @@ pub async fn request_certificate<I: Issuer>(
         dns_san: config.auto_encrypt.dns_san.clone(),
         ip_san: config.auto_encrypt.ip_san.clone(),
     };
-    let response = issuer.sign(request).await.map_err(CertificateRequestError::Server)?;
+    let response = issuer.sign(request).await;
+    rpc.set_request_failure(response.as_ref().err().map(|error| RequestFailure {
+        reason: lictor_api::error::chain(error),
+        is_token_unknown: I::is_token_unknown(error),
+    }));
+    let response = response.map_err(CertificateRequestError::Server)?;
     if response.chain.is_empty() {
         return Err(CertificateRequestError::Empty);
     }

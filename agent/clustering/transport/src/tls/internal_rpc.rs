@@ -17,6 +17,7 @@ use std::{
 use arc_swap::ArcSwap;
 use lictor_api::{
     contract::server_name,
+    error::NO_AGENT_CERTIFICATE,
     tls::{Roots, certified_key, provider},
 };
 use lictor_config::{RuntimeConfig, runtime::TlsProtocol};
@@ -33,6 +34,7 @@ use super::{
     material::{self, Identity, versions},
     own::{self, OwnCertificate},
     role::{self, Role},
+    server_ca::{JoinAuthority, ServerCa},
     verify::{AgentVerifier, ServerVerifier},
 };
 
@@ -50,6 +52,16 @@ pub struct InternalRpc {
     rejected: Notify,
     /// The latest `auto_encrypt` certificate.
     issued: watch::Sender<Option<Identity>>,
+    /// The cause of the latest failed `auto_encrypt` request, until one succeeds.
+    request_failure: Mutex<Option<RequestFailure>>,
+}
+
+/// A failed request for an `auto_encrypt` certificate.
+#[derive(Debug, Clone)]
+pub struct RequestFailure {
+    pub reason: String,
+    /// Whether the servers do not know the agent's token, so that retries will not help.
+    pub is_token_unknown: bool,
 }
 
 /// Settings that new connections use.
@@ -99,6 +111,8 @@ pub struct Files {
     requests_certificate: bool,
     authorities: Arc<Roots>,
     identity: Option<CertificateSource>,
+    /// Set only with `auto_encrypt.allow_join`.
+    join_authority: Option<Arc<JoinAuthority>>,
 }
 
 impl InternalRpc {
@@ -139,6 +153,24 @@ impl InternalRpc {
     /// Returns whether this agent is still waiting for its first `auto_encrypt` certificate.
     pub fn awaits_certificate(&self) -> bool {
         self.current.load().awaits_certificate
+    }
+
+    pub fn set_request_failure(&self, failure: Option<RequestFailure>) {
+        *self.request_failure.lock() = failure;
+    }
+
+    /// Returns why this agent has no `auto_encrypt` certificate, or will lose it.
+    pub fn certificate_problem(&self) -> Option<String> {
+        let (awaits, failure) = (self.awaits_certificate(), self.request_failure.lock().clone());
+        match failure.filter(|it| awaits || it.is_token_unknown) {
+            Some(failure) => Some(format!("{NO_AGENT_CERTIFICATE}: {}", failure.reason)),
+            None => awaits.then(|| NO_AGENT_CERTIFICATE.to_owned()),
+        }
+    }
+
+    /// Returns `None` unless this server admits agents with join tokens.
+    pub fn join_authority(&self) -> Option<Arc<JoinAuthority>> {
+        self.parts.lock().files.join_authority.clone()
     }
 
     /// Returns whether this agent obtains its certificate from the servers (`auto_encrypt.tls`).
@@ -282,6 +314,7 @@ impl Default for Files {
             requests_certificate: false,
             authorities: Arc::new(Roots::empty()),
             identity: None,
+            join_authority: None,
         }
     }
 }
@@ -315,11 +348,35 @@ impl Files {
             requests_certificate: config.auto_encrypt.tls,
             authorities: Arc::new(authorities),
             identity,
+            join_authority: load_join_authority(config)?.map(Arc::new),
         };
         // Check that the certificate matches the key before anything is swapped.
         ConfigInputs { files: files.clone(), ..ConfigInputs::default() }.compile()?;
         Ok(files)
     }
+}
+
+fn load_join_authority(config: &RuntimeConfig) -> Result<Option<JoinAuthority>, TlsError> {
+    if !config.auto_encrypt.allow_join {
+        return Ok(None);
+    }
+    let settings = &config.tls.internal_rpc;
+    let needs = [
+        (config.acl.enabled, "acl.enabled = true"),
+        (config.gossip.encrypt.is_some(), "a gossip key in encrypt"),
+        (
+            settings.verify_incoming && config.tls.verify_server_hostname,
+            "verify_incoming and verify_server_hostname in tls.internal_rpc",
+        ),
+    ];
+    if let Some((_, missing)) = needs.into_iter().find(|(is_met, _)| !is_met) {
+        return Err(TlsError::CannotAdmit(missing));
+    }
+    let ca = material::identity(settings)?.filter(own::is_ca).ok_or(TlsError::CannotAdmit(
+        "a CA in tls.internal_rpc.cert_file; create one with 'lictor tls server-ca create'",
+    ))?;
+    let name = server_name(&config.datacenter, &config.domain);
+    Ok(Some(JoinAuthority::new(ServerCa(ca), &name, &material::authority_certificates(settings)?)))
 }
 
 fn config_error(files: &TlsProtocol, source: rustls::Error) -> TlsError {
@@ -339,6 +396,7 @@ impl CertificateSource {
             let name = server_name(&config.datacenter, &config.domain);
             let own =
                 OwnCertificate::new(given, name).map_err(|error| config_error(settings, error))?;
+            let own = own.with_lifetime(config.auto_encrypt.cert_ttl);
             return Ok(Some(Self::SelfIssued(Arc::new(own))));
         }
         // Warn if the servers share a long-lived certificate. Earlier Helm chart versions gave all

@@ -45,15 +45,23 @@ pub fn identity(files: &TlsProtocol) -> Result<Option<Identity>, TlsError> {
 /// is set.
 pub fn authorities(files: &TlsProtocol) -> Result<Roots, TlsError> {
     let mut roots = Roots::empty();
+    roots.add_parsable_certificates(authority_certificates(files)?);
+    Ok(roots)
+}
+
+pub(super) fn authority_certificates(
+    files: &TlsProtocol,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let mut roots = Vec::new();
     if let Some(file) = &files.ca_file {
-        roots.add_parsable_certificates(certificates("certificate authorities", file)?);
+        roots.extend(certificates("certificate authorities", file)?);
     }
     if let Some(dir) = &files.ca_path {
         let failed = |source| TlsError::Directory { path: dir.clone(), source };
         for entry in fs::read_dir(dir).map_err(failed)? {
             let file = entry.map_err(failed)?.path();
             if file.is_file() {
-                roots.add_parsable_certificates(certificates("certificate authorities", &file)?);
+                roots.extend(certificates("certificate authorities", &file)?);
             }
         }
     }

@@ -4,9 +4,10 @@
 //! Servers created from one template, as in the Helm chart, share their files. If the files hold a
 //! CA and its key, each server uses the CA to certify a key that never leaves its memory.
 //!
-//! INVARIANT: a server's certificate expires within two days and is never stored in a file.
+//! INVARIANT: a server's certificate is never stored in a file. By default, it expires within two
+//! days.
 //!
-//! The first handshake after a certificate turns one day old replaces it. A timer could fire late
+//! The first handshake after half of a certificate's lifetime replaces it. A timer could fire late
 //! after a suspend or a clock change.
 
 use std::{
@@ -31,9 +32,9 @@ use x509_parser::certificate::X509Certificate;
 
 use super::material::Identity;
 
-/// Age at which a certificate is replaced. It is also valid for one day before issuance and one day
-/// after replacement, to tolerate clock skew between servers.
+/// A certificate is valid for this long before its issuance, to tolerate clock skew between servers.
 const DAY: Duration = Duration::from_secs(86_400);
+const DEFAULT_LIFETIME: Duration = Duration::from_secs(2 * 86_400);
 
 /// Issues a server's certificates, and presents the newest on incoming and outgoing RPC
 /// connections.
@@ -44,6 +45,7 @@ pub(super) struct OwnCertificate {
     chain: Vec<CertificateDer<'static>>,
     /// The server's name, `server.<datacenter>.<domain>`.
     name: String,
+    lifetime: Duration,
     /// The newest certificate and its issue time.
     newest: Mutex<Option<(SystemTime, Arc<CertifiedKey>)>>,
 }
@@ -60,7 +62,12 @@ impl OwnCertificate {
         let authority = CertifiedKey::from_der(chain, key, &provider())?;
         let issuer = Issuer::from_ca_cert_der(authority.end_entity_cert()?, signing);
         let issuer = issuer.map_err(to_rustls_error)?;
-        Ok(Self { authority: issuer, chain: authority.cert, name, newest: Mutex::default() })
+        let (chain, lifetime) = (authority.cert, DEFAULT_LIFETIME);
+        Ok(Self { authority: issuer, chain, name, lifetime, newest: Mutex::default() })
+    }
+
+    pub(super) fn with_lifetime(self, lifetime: Option<Duration>) -> Self {
+        Self { lifetime: lifetime.unwrap_or(self.lifetime), ..self }
     }
 
     /// Issues a certificate for a new key. Its expiry is independent of the CA's, because peers do
@@ -69,7 +76,7 @@ impl OwnCertificate {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::new(vec![self.name.clone()])?;
         params.not_before = (now - DAY).into();
-        params.not_after = (now + 2 * DAY).into();
+        params.not_after = (now + self.lifetime).into();
         params.distinguished_name = DistinguishedName::new();
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
@@ -82,12 +89,12 @@ impl OwnCertificate {
         Ok(Identity { chain, key: PrivateKeyDer::Pkcs8(key.serialize_der().into()) })
     }
 
-    /// Returns the certificate to present at `now`. Issues a new certificate if the newest is a day
-    /// old or was issued in the future.
+    /// Returns the certificate to present at `now`. Issues a new certificate if the newest is past
+    /// half of its lifetime or was issued in the future.
     fn certificate_for_time(&self, now: SystemTime) -> Result<Arc<CertifiedKey>, rustls::Error> {
         let mut newest = self.newest.lock();
         if let Some((signed, certified)) = &*newest
-            && now.duration_since(*signed).is_ok_and(|age| age < DAY)
+            && now.duration_since(*signed).is_ok_and(|age| age < self.lifetime / 2)
         {
             return Ok(certified.clone());
         }

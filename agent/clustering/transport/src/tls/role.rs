@@ -82,6 +82,12 @@ pub(super) fn excludes_server_role(certificate: &CertificateDer<'_>, domain: &st
         .is_none_or(|names| !names.uris.is_empty() || names.has_client(domain))
 }
 
+/// Returns the DNS name of a certificate that has no other DNS name and no URI.
+pub(super) fn only_dns_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    let names = AltNames::read(certificate).filter(|it| it.uris.is_empty())?;
+    <[String; 1]>::try_from(names.dns).ok().map(|[name]| name)
+}
+
 /// A certificate's subject alternative names. DNS names are lowercased.
 struct AltNames {
     dns: Vec<String>,

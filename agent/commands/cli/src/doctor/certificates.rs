@@ -1,7 +1,9 @@
 //! The check of `lictor doctor` for the agent's own certificates.
 
+use lictor_api::error::{NO_AGENT_CERTIFICATE, REJOIN_ADVICE, UNKNOWN_AGENT_TOKEN};
+
 use super::facts::Diagnosis;
-use crate::diagnosis::{Finding, expiry_finding};
+use crate::diagnosis::{FetchError, Fetched, Finding, Verdict, expiry_finding};
 
 const SUBJECT: &str = "certificate";
 
@@ -21,10 +23,23 @@ pub(super) fn findings(agent: &Diagnosis, now: i64) -> Vec<Finding> {
     files.chain(issued).chain(external).collect()
 }
 
+/// Reports a client agent whose `auto_encrypt` requests fail. It reads the readiness, because an
+/// agent without a certificate cannot verify the token that other requests need.
+pub(super) fn request_finding(ready: &Fetched<()>) -> Option<Finding> {
+    let Err(FetchError::Rejected(reason)) = ready else { return None };
+    let reason = reason.strip_prefix(NO_AGENT_CERTIFICATE)?.trim_start_matches(": ");
+    Some(match reason.strip_prefix(UNKNOWN_AGENT_TOKEN) {
+        Some(_) => Finding::new(Verdict::Broken, SUBJECT, UNKNOWN_AGENT_TOKEN, REJOIN_ADVICE),
+        None => {
+            let text = format!("the agent has no certificate: {reason}");
+            Finding::new(Verdict::Broken, SUBJECT, text, "run lictor doctor on a server")
+        }
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diagnosis::Verdict;
 
     #[test]
     fn expiring_file_and_overdue_renewal_are_warnings() {

@@ -97,7 +97,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     // Without a leader, the agent cannot resolve ACL tokens, so every other check would fail too.
     // Report only the missing leader.
     if !has_leader && cannot_resolve_tokens(facts) {
-        return vec![leader];
+        return vec![certificates::request_finding(&facts.ready).unwrap_or(leader)];
     }
     if let Err(error @ (FetchError::UnknownToken | FetchError::UnverifiedToken(_))) = own {
         return vec![Finding::unknown("token", error)];
@@ -311,6 +311,9 @@ fn leader_finding(facts: &DoctorFacts) -> Finding {
 /// Reports why the agent is not ready, if applicable.
 fn readiness_finding(facts: &DoctorFacts) -> Option<Finding> {
     let Err(FetchError::Rejected(missing)) = &facts.ready else { return None };
+    if let Some(finding) = certificates::request_finding(&facts.ready) {
+        return Some(finding);
+    }
     let text = format!("the agent is not ready: {missing}");
     let mend = "if this persists, check the agent's log (lictor monitor)";
     Some(Finding::new(Verdict::Broken, "agent", text, mend))

@@ -202,7 +202,7 @@ impl CreateCommand {
 pub type SigningCa = (Issuer<'static, KeyPair>, SystemTime);
 
 /// Loads a CA from its certificate and key files.
-fn load_ca_files(dir: &Path, ca: &str, key: &str) -> anyhow::Result<SigningCa> {
+pub fn load_ca_files(dir: &Path, ca: &str, key: &str) -> anyhow::Result<SigningCa> {
     let read = |name: &str| {
         lictor_api::text_file::read(dir.join(name))
             .with_context(|| format!("reading {name}; create a CA with 'lictor tls ca create'"))

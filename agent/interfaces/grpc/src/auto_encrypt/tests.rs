@@ -42,7 +42,7 @@ async fn authority() -> MeshCa {
 #[tokio::test]
 async fn agent_certificate_has_client_role() {
     let authority = authority().await;
-    let signed = authority.sign_agent(&request("node1", &["localhost"])).await.unwrap();
+    let signed = authority.sign_agent(&request("node1", &["localhost"]), None).await.unwrap();
     let chain: Vec<_> = signed.chain.into_iter().map(CertificateDer::from).collect();
     assert_eq!(role::of_certificates(&chain, "consul"), Role::Client);
     let (_, parsed) = x509_parser::parse_x509_certificate(&chain[0]).unwrap();
@@ -63,7 +63,7 @@ async fn rejects_server_names_and_invalid_node_names() {
         ("node1/../../server", &[]),
         ("", &[]),
     ] {
-        let error = authority.sign_agent(&request(node, names)).await.unwrap_err();
+        let error = authority.sign_agent(&request(node, names), None).await.unwrap_err();
         assert!(matches!(error, CaError::AgentName(_)), "{node} {names:?}: {error}");
     }
 }
@@ -102,6 +102,6 @@ impl Issuer for MeshCaIssuer<'_> {
     type Error = CaError;
 
     async fn sign(&self, request: SignRequest) -> Result<SignedCertificate, CaError> {
-        self.0.sign_agent(&request).await
+        self.0.sign_agent(&request, None).await
     }
 }

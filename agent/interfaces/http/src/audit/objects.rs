@@ -9,7 +9,7 @@ use lictor_api::types::{
 use lictor_core::{
     fsm::{
         AclCommand, ClaimCommand, Command, ConfigEntryCommand, HolderCommand, IntentionCommand,
-        KvCommand, Operation, PreparedQueryCommand, SessionCommand,
+        JoinCommand, KvCommand, Operation, PreparedQueryCommand, SessionCommand,
         txn::{CatalogVerb, KvVerb},
     },
     state::{State, acl::StoredToken},
@@ -56,6 +56,14 @@ pub(super) fn of(command: &Command, state: impl FnOnce() -> Arc<State>) -> Vec<O
         Command::PreparedQuery(PreparedQueryCommand::Set { query, .. }) => {
             vec![Set.on("query", &query.name)]
         }
+        Command::Join(command) => match &**command {
+            JoinCommand::CreateToken { token, .. } => vec![Object {
+                new: token.token.role.name().into(),
+                ..Set.on("join-token", &token.token.id)
+            }],
+            JoinCommand::DeleteToken(id) => vec![Delete.on("join-token", id)],
+            JoinCommand::Admit { .. } | JoinCommand::ExtendNodeToken { .. } => Vec::new(),
+        },
         Command::Claim(command) => of_claims(command),
         Command::VirtualAddress(it) => vec![Set.on("virtual-address", &it.service)],
         Command::GatewayRecords(it) => {

@@ -7,6 +7,7 @@
 pub(super) mod auth_method;
 pub(super) mod binding_rule;
 mod bootstrap;
+pub(super) mod join_token;
 mod link;
 pub(super) mod login;
 pub(super) mod permissions;

@@ -165,6 +165,8 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/operator/autopilot/configuration" { GET operator::autopilot::get_autopilot_configuration, PUT operator::autopilot::configure }
     "/v1/operator/autopilot/health" { GET operator::autopilot::get_autopilot_health }
     "/v1/operator/autopilot/state" { GET operator::autopilot::get_autopilot_state }
+    "/v1/operator/join-token/" { DELETE acl::join_token::delete }
+    "/v1/operator/join-tokens" { GET acl::join_token::list, PUT acl::join_token::create }
     "/v1/operator/keyring" { GET keyring::list, POST keyring::install_key, PUT keyring::set_primary_key, DELETE keyring::remove }
     "/v1/operator/raft/configuration" { GET operator::raft::get_raft_configuration }
     "/v1/operator/raft/peer" { DELETE operator::raft::remove_peer }

@@ -78,6 +78,8 @@ pub enum CertificateIdentity<'a> {
         node: &'a str,
         /// DNS names and IP addresses.
         names: &'a [String],
+        /// Shortens the lifetime that the CA's configuration sets.
+        max_lifetime: Option<Duration>,
     },
     /// A server's own listeners.
     Server {
@@ -159,6 +161,11 @@ pub fn validate_csr_and_get_public_key(
     public_key(&request)
 }
 
+/// Returns the public key of a certificate request, and ignores its names.
+pub fn proven_public_key(csr_der: &[u8]) -> Result<SubjectPublicKeyInfo, CertificateRequestError> {
+    public_key(&parse_signed_request(csr_der)?)
+}
+
 /// Parses a certificate request, and checks that its sender has the private key.
 pub(super) fn parse_signed_request(
     csr_der: &[u8],
@@ -219,7 +226,10 @@ pub fn issue_identity_certificate(
         return Err(CaError::NoIntermediate);
     }
     let issuer_time_left = issuer_end.duration_since(now).unwrap_or_default();
-    let lifetime = ca.config.leaf_cert_ttl.0.min(issuer_time_left);
+    let mut lifetime = ca.config.leaf_cert_ttl.0.min(issuer_time_left);
+    if let CertificateIdentity::Agent { max_lifetime: Some(max), .. } = identity {
+        lifetime = lifetime.min(max);
+    }
     let not_before = now - MAX_BACKDATE.min(lifetime / BACKDATE_DIVISOR);
     let not_after = (now + lifetime).min(root_end);
     let grant = match identity {
@@ -329,7 +339,7 @@ fn subject_alternative_names(
         CertificateIdentity::Service { datacenter, grant } => {
             (grant.names, Some(SpiffeId::service(&ca.trust_domain(), datacenter, grant.service)))
         }
-        CertificateIdentity::Agent { datacenter, node, names } => {
+        CertificateIdentity::Agent { datacenter, node, names, .. } => {
             (names, Some(SpiffeId::agent(&ca.trust_domain(), datacenter, node)))
         }
         CertificateIdentity::Server { names } => (names, None),

@@ -167,7 +167,7 @@ impl SimulatedHost {
             Listener::Other(Box::new(SimulatedListener(listener))),
             Arc::default(),
             crate::peer_service::server_to_server_routes(&server),
-            RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_path: "" },
+            RpcLimits { connections: 0, handshake: TEST_TIMEOUT, anonymous_paths: &[] },
             tasks.clone(),
         ));
         let leading = server.clone();

@@ -120,7 +120,7 @@ fn bootstrap_acls(
     }
 }
 
-fn set_token(
+pub(super) fn set_token(
     state: &mut State,
     change: &mut Change<'_>,
     mut stored: StoredToken,

@@ -9,7 +9,7 @@ use lictor_api::types::{
 
 use super::{
     AclCommand, ClaimCommand, Command, ConfigEntryCommand, HolderCommand, IntentionCommand,
-    KvCommand, Operation, PreparedQueryCommand, RestoreCommand, SessionCommand,
+    JoinCommand, KvCommand, Operation, PreparedQueryCommand, RestoreCommand, SessionCommand,
     txn::{CatalogVerb, KvVerb},
 };
 use crate::state::State;
@@ -68,6 +68,11 @@ impl Command {
             Self::Holder(command) if matches!(**command, HolderCommand::DeleteTokens { .. }) => {
                 Removes
             }
+            Self::Join(command) => match **command {
+                JoinCommand::DeleteToken(_) => Removes,
+                JoinCommand::ExtendNodeToken { .. } => Updates,
+                JoinCommand::CreateToken { .. } | JoinCommand::Admit { .. } => Adds,
+            },
             Self::Transaction(operations) => {
                 let effects = operations
                     .iter()

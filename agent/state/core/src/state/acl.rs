@@ -7,6 +7,7 @@
 //! INVARIANT: token secrets, policy names and role names are unique.
 
 mod auth_method;
+pub mod join_token;
 pub mod shared;
 
 use std::sync::Arc;
@@ -49,6 +50,7 @@ pub struct Acl {
     role_names: OrdMap<Arc<str>, Arc<str>>,
     pub(super) auth_methods: OrdMap<Arc<str>, Arc<AuthMethod>>,
     pub(super) binding_rules: OrdMap<Arc<str>, Arc<BindingRule>>,
+    join_tokens: OrdMap<Arc<str>, Arc<join_token::StoredJoinToken>>,
     /// Raft index of the last change to any ACL table.
     pub(super) index: u64,
     /// Raft index at which the ACL system was bootstrapped, or 0 if it has not been bootstrapped.

@@ -50,7 +50,7 @@ use super::{
     Acl, Catalog, CertificateAuthority, Claims, Cluster, ConfigEntries, Coordinates, Folded,
     GatewayRecords, Kv, ObservedCalls, PreparedQueries, Replication, RestoreBuffer, ServiceRoutes,
     Sessions, State,
-    acl::StoredToken,
+    acl::{StoredToken, join_token::StoredJoinToken},
     catalog::{ModificationIndexes, fold, revoked::RevokedPods, virtual_address::VirtualAddress},
     gateway_record::SnapshotRow,
     holders::{HolderRow, Holders},
@@ -168,6 +168,9 @@ struct SnapshotBody {
     /// Omitted if empty, like `service_routes`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     holders: Vec<Arc<HolderRow>>,
+    /// Omitted if empty, like `service_routes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    join_tokens: Vec<Arc<StoredJoinToken>>,
     /// Only archives have this field. See [`secrets`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sealed: Option<Bytes>,
@@ -231,6 +234,7 @@ impl State {
             replication: Some(self.replication.clone()).filter(|it| **it != Replication::default()),
             gateway_records: self.gateway_records.to_rows(),
             holders: self.holders.rows().values().cloned().collect(),
+            join_tokens: self.acl.join_tokens().cloned().collect(),
             sealed: None,
         }
     }
@@ -441,6 +445,7 @@ impl SnapshotBody {
         let mut acl = Acl::from_records(self.acl_tokens, self.acl_policies, self.acl_roles);
         (acl.index, acl.bootstrap_index) = (self.acl_index, self.acl_bootstrap_index);
         acl.load_auth_methods_and_rules(self.acl_auth_methods, self.acl_binding_rules);
+        acl.load_join_tokens(self.join_tokens);
         State {
             index: self.index,
             catalog,

@@ -3,13 +3,17 @@
 //! The order of precedence is the protocol's own block, then `tls.defaults`, then the legacy keys.
 //! A legacy key for one protocol, such as `verify_incoming_https`, ranks above `tls.defaults`.
 
-use std::path::PathBuf;
+use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
+
+use lictor_api::GoDuration;
 
 use super::{
     ConfigError, addresses,
     runtime::{AutoEncrypt, MinVersion, Tls, TlsProtocol},
     source::{AutoEncryptSource, Source, TlsFiles},
 };
+
+const YEAR_SECONDS: u64 = 8760 * 3600;
 
 pub(super) fn build(
     source: &Source,
@@ -114,8 +118,19 @@ pub(super) fn auto_encrypt(
     if allow_tls && !server {
         return conflict("auto_encrypt.allow_tls can only be used on a server");
     }
-    if !source.dns_suffixes.is_empty() && !server {
-        return conflict("auto_encrypt.dns_suffixes can only be used on a server");
+    let allow_join = source.allow_join.unwrap_or(false);
+    for (key, is_set) in [
+        ("dns_suffixes", !source.dns_suffixes.is_empty()),
+        ("allow_join", allow_join),
+        ("cert_ttl", source.cert_ttl.is_some()),
+        ("node_token_ttl", source.node_token_ttl.is_some()),
+    ] {
+        if is_set && !server {
+            return conflict(&format!("auto_encrypt.{key} can only be used on a server"));
+        }
+    }
+    if allow_join && !allow_tls {
+        return conflict("auto_encrypt.allow_join needs auto_encrypt.allow_tls = true");
     }
     for name in &source.dns_san {
         if name.is_empty() || name.starts_with("server.") || name.contains('*') {
@@ -132,7 +147,31 @@ pub(super) fn auto_encrypt(
         .collect::<Result<_, _>>()?;
     let dns_suffixes =
         source.dns_suffixes.iter().map(|it| dns_suffix(it)).collect::<Result<_, _>>()?;
-    Ok(AutoEncrypt { tls, allow_tls, dns_san: source.dns_san.clone(), dns_suffixes, ip_san })
+    Ok(AutoEncrypt {
+        tls,
+        allow_tls,
+        allow_join,
+        cert_ttl: lifetime("cert_ttl", source.cert_ttl, 10..=YEAR_SECONDS)?,
+        node_token_ttl: lifetime("node_token_ttl", source.node_token_ttl, 30..=10 * YEAR_SECONDS)?,
+        dns_san: source.dns_san.clone(),
+        dns_suffixes,
+        ip_san,
+    })
+}
+
+fn lifetime(
+    key: &str,
+    given: Option<GoDuration>,
+    seconds: RangeInclusive<u64>,
+) -> Result<Option<Duration>, ConfigError> {
+    match given {
+        Some(given) if !seconds.contains(&given.0.as_secs()) => {
+            let [min, max] = [*seconds.start(), *seconds.end()].map(GoDuration::from_secs);
+            let problem = format!("{given} is not between {min} and {max}");
+            Err(ConfigError::invalid(&format!("auto_encrypt.{key}"), problem))
+        }
+        _ => Ok(given.map(|it| it.0)),
+    }
 }
 
 fn dns_suffix(text: &str) -> Result<String, ConfigError> {

@@ -209,6 +209,12 @@ pub struct AutoEncrypt {
     pub tls: bool,
     /// Whether this server issues certificates to client agents. `key: auto_encrypt.allow_tls`
     pub allow_tls: bool,
+    /// Whether this server admits agents with join tokens. `key: auto_encrypt.allow_join`
+    pub allow_join: bool,
+    /// Maximum lifetime of the agents' certificates. `key: auto_encrypt.cert_ttl`
+    pub cert_ttl: Option<Duration>,
+    /// How long a joined client may be off, if configured. `key: auto_encrypt.node_token_ttl`
+    pub node_token_ttl: Option<Duration>,
     /// Extra DNS names in the certificate. `key: auto_encrypt.dns_san`
     pub dns_san: Vec<String>,
     /// Permitted domains of clients' DNS names, in lower case. `key: auto_encrypt.dns_suffixes`

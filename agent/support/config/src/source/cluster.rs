@@ -147,6 +147,21 @@ section! {
         allow_tls: Option<bool> {
             default: "false", bounds: "servers only", reload: Restart, example: "true"
         },
+        /// Admits new agents with join tokens. A token for a server yields this server's keys.
+        allow_join: Option<bool> {
+            default: "false",
+            bounds: "servers only; needs `allow_tls`, ACLs, gossip encryption, `verify_incoming`, and a CA in `tls.internal_rpc.cert_file`",
+            reload: Restart, example: "true"
+        },
+        /// Maximum lifetime of the certificates that this server issues to itself and to client agents.
+        cert_ttl: Option<GoDuration> {
+            default: "48h for a server, and `leaf_cert_ttl` for a client",
+            bounds: "servers only; 10s to 8760h", reload: Restart, example: r#""12h""#
+        },
+        /// Time for which a client that used a join token may be off. After that, its ACL token expires and its name is free.
+        node_token_ttl: Option<GoDuration> {
+            default: "2160h", bounds: "servers only; 30s to 87600h", reload: Restart, example: r#""72h""#
+        },
         /// Extra DNS names in this agent's certificate.
         dns_san: Vec<String> {
             default: "none", bounds: "names without `*` that do not begin with `server.`",

@@ -53,7 +53,7 @@ impl TestServer {
         let (agent, shutdown) = (running.agent().clone(), CancellationToken::new());
         let api = Api { agent: agent.clone(), routes: &[] };
         let services = crate::server_services(&api, agent.server().unwrap(), &shutdown);
-        let limits = RpcLimits::new(&agent.config.load(), SIGN_PATH);
+        let limits = RpcLimits::new(&agent.config.load(), ANONYMOUS_PATHS);
         let (tls, tasks) = (agent.tls.rpc.clone(), Tasks::until(shutdown.clone()));
         let serving = serve(listener, tls, services, limits, tasks);
         Self { running, address, shutdown, serving: tokio::spawn(serving) }

@@ -20,9 +20,10 @@ const MAX_LAST_CONTACT: Duration = Duration::from_secs(5);
 pub(crate) async fn get_readiness(cx: Context, _: Request) -> Result<Response, HttpError> {
     let Some(server) = cx.agent.server() else {
         let knows = !cx.agent.forwarder.servers().known().is_empty();
-        return Ok(match knows {
-            true => Response::text(StatusCode::OK, "ready"),
-            false => Response::text(StatusCode::SERVICE_UNAVAILABLE, "no known servers"),
+        return Ok(match (knows, cx.agent.tls.rpc.certificate_problem()) {
+            (true, None) => Response::text(StatusCode::OK, "ready"),
+            (true, Some(problem)) => Response::text(StatusCode::SERVICE_UNAVAILABLE, problem),
+            (false, _) => Response::text(StatusCode::SERVICE_UNAVAILABLE, "no known servers"),
         });
     };
     let is_voter = || {

@@ -6,6 +6,7 @@
 use http::StatusCode;
 use lictor_api::{
     NodeName, ServiceName,
+    contract::SIDECAR_ALIAS_CHECK,
     names::prefix,
     types::{
         catalog::ServiceKind,
@@ -19,8 +20,6 @@ use serde::{Deserialize, Serialize};
 use crate::{Context, HttpError, Peer, Request, RequestExt, Response};
 
 const PATH: &str = "/v1/internal/security/alias-checks";
-/// The start of the name of a sidecar's default check, which aliases its own service.
-const SIDECAR_CHECK: &str = "Connect Sidecar Aliasing ";
 const MAX_QUOTED_BYTES: usize = 256;
 
 /// An alias check of an instance that the caller may not read.
@@ -78,7 +77,7 @@ pub(crate) fn enforce(
 pub(super) fn stored(state: &State) -> impl Iterator<Item = Violation> {
     let is_default = |check: &HealthCheck| {
         let owner = state.catalog.service(&check.node, &check.service_id);
-        check.name.starts_with(SIDECAR_CHECK)
+        check.name.starts_with(SIDECAR_ALIAS_CHECK)
             && owner.is_some_and(|it| it.kind == ServiceKind::ConnectProxy)
     };
     let aliases =

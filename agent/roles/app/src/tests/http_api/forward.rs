@@ -21,7 +21,7 @@ use lictor_config::{
     runtime::{Listen, Rate},
 };
 use lictor_core::state::{State, view::View};
-use lictor_grpc::auto_encrypt::SIGN_PATH;
+use lictor_grpc::auto_encrypt::ANONYMOUS_PATHS;
 use lictor_http::{Peer, Request, Response, TO_LEADER};
 use lictor_runtime::Tasks;
 use lictor_telemetry::metrics;
@@ -87,7 +87,7 @@ async fn serve_rpc(
         started: 1,
     };
     let routes = lictor_grpc::server_services(&api(server), agent.server().unwrap(), shutdown);
-    let bounds = RpcLimits::new(&config, SIGN_PATH);
+    let bounds = RpcLimits::new(&config, ANONYMOUS_PATHS);
     let (tls, tasks) = (agent.tls.rpc.clone(), Tasks::until(shutdown.clone()));
     (known, tokio::spawn(serve(listener, tls, routes, bounds, tasks)))
 }

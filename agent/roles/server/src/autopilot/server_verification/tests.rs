@@ -24,7 +24,7 @@ async fn start_member_with_certificate(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let tls = Arc::new(InternalRpc::load(&config).unwrap());
-    let bounds = RpcLimits::new(&config, "");
+    let bounds = RpcLimits::new(&config, &[]);
     tasks.spawn_transient(
         "test.rpc",
         serve(listener, tls, Routes::default(), bounds, tasks.clone()),

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     fsm::{
         self, AclCommand, CaCommand, ClaimCommand, Command, ConfigEntryCommand, CoordinateCommand,
-        HolderCommand, IntentionCommand, KvCommand, ObservedCallsCommand, Operation,
+        HolderCommand, IntentionCommand, JoinCommand, KvCommand, ObservedCallsCommand, Operation,
         PreparedQueryCommand, ReplicationCommand, RestoreCommand, SessionCommand,
         txn::{CatalogVerb, KvVerb},
     },
@@ -58,6 +58,13 @@ variants! { command, COMMANDS, Command:
     Command::GatewayRecords(_) => "GatewayRecords",
     Command::SetSecurityProfile(_) => "SetSecurityProfile",
     Command::Holder(_) => "Holder",
+    Command::Join(_) => "Join",
+}
+variants! { join, JOIN, JoinCommand:
+    JoinCommand::CreateToken { .. } => "Join.CreateToken",
+    JoinCommand::DeleteToken(_) => "Join.DeleteToken",
+    JoinCommand::Admit { .. } => "Join.Admit",
+    JoinCommand::ExtendNodeToken { .. } => "Join.ExtendNodeToken",
 }
 variants! { holder, HOLDER, HolderCommand:
     HolderCommand::Record(_) => "Holder.Record",
@@ -189,6 +196,7 @@ fn variant_names(whole: &Command) -> Vec<&'static str> {
         | Command::GatewayRecords(_)
         | Command::ServiceRoutes(_) => {}
         Command::Holder(part) => names.push(holder(part)),
+        Command::Join(part) => names.push(join(part)),
         Command::Kv(part) => names.push(kv(part)),
         Command::ConfigEntry(part) => names.push(config_entry(part)),
         Command::Intention(part) => names.push(intention(part)),
@@ -315,6 +323,7 @@ fn golden_file_covers_every_command_variant() {
         ACL,
         CLAIM,
         PREPARED_QUERY,
+        JOIN,
         HOLDER,
         OBSERVED_CALLS,
         REPLICATION,

@@ -128,7 +128,25 @@ pub(super) fn all_commands() -> Vec<Command> {
         json!({"Profile": "strict", "Except": ["entry-share"], "MeshGateways": ["border"]}),
     )));
     push_holder_samples(&mut script);
+    push_join_samples(&mut script);
     script.commands
+}
+
+fn push_join_samples(script: &mut SampleCommandList) {
+    let create = |id: &str| {
+        let token = json!({"ID": id, "Role": "datacenter", "NewDatacenter": "dc4", "Description": "d", "ExpirationTime": "1970-01-01T00:15:00Z"});
+        json!({"CreateToken": {"token": {"token": token, "secret_hash": vec![8; 32], "expires": 900}, "now": 800}})
+    };
+    let node =
+        json!({"token": {"AccessorID": "joined"}, "secret_hash": vec![9; 32], "expires": 900});
+    let commands = [
+        create("kept"),
+        create("deleted"),
+        json!({"DeleteToken": "deleted"}),
+        json!({"Admit": {"join_token": "kept", "node": "joined", "tokens": [node]}}),
+        json!({"ExtendNodeToken": {"accessor": "joined", "expires": 960, "expiration_time": "1970-01-01T00:16:00Z"}}),
+    ];
+    script.commands.extend(commands.map(|it| Command::Join(serde_json::from_value(it).unwrap())));
 }
 
 fn push_holder_samples(script: &mut SampleCommandList) {
