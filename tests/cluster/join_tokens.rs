@@ -5,6 +5,7 @@
 use std::{fs, net::Ipv4Addr, path::PathBuf, process::Output, thread, time::Duration};
 
 use harness::{Machine, Network, Process, within};
+use lictor_api::{join_credential::JoinCredential, types::join::JoinRole};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -143,11 +144,14 @@ fn bad_tokens_and_taken_names_get_one_error_and_leave_no_files() {
     }
     assert!(!server.log().contains(&valid[30..50]));
 
-    fs::write(site.path("token"), format!("\u{feff}{valid}\r\n")).unwrap();
+    // The role in the text is only a hint for the command.
+    let promoted = JoinCredential { role: JoinRole::Server, ..valid.parse().unwrap() }.to_text();
+    fs::write(site.path("token"), format!("\u{feff}{}\r\n", promoted.expose())).unwrap();
     let joined =
         site.enroll("c1", &format!("-token-file token -node c1 127.0.1.2 127.0.1.3 {SERVER}"));
     assert!(joined.status.success(), "{}", text(&joined));
     assert_eq!(site.files("c1"), ["agent-ca.pem", "cluster.json", "data", "local.json"]);
+    assert_eq!(site.config("c1")["server"], false);
     let own = site.config("c1")["acl"]["tokens"]["agent"].as_str().unwrap().to_owned();
     for request in ["agent/connect/ca/leaf/web", "operator/join-tokens", "operator/keyring"] {
         let get = format!("curl -s -H 'X-Consul-Token: {own}' http://{SERVER}:8500/v1/{request}");

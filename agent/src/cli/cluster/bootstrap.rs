@@ -39,6 +39,13 @@ pub(super) fn set_pending(machine: &Machine) -> anyhow::Result<()> {
     machine.write(PENDING_FILE, "")
 }
 
+pub(super) fn clear_pending(machine: &Machine) -> anyhow::Result<()> {
+    if is_pending(machine) {
+        fs::remove_file(machine.dir.join(PENDING_FILE))?;
+    }
+    Ok(())
+}
+
 pub(super) fn is_pending(machine: &Machine) -> bool {
     machine.dir.join(PENDING_FILE).exists()
 }
@@ -67,7 +74,7 @@ pub(super) async fn run(machine: &Machine) -> anyhow::Result<()> {
         );
     };
     print_instructions(machine, &config, &tokens?);
-    Ok(fs::remove_file(machine.dir.join(PENDING_FILE))?)
+    clear_pending(machine)
 }
 
 fn start_alone(machine: &Machine, log: &File) -> anyhow::Result<Child> {

@@ -147,6 +147,8 @@ async fn enroll(
         bootstrap::set_pending(machine)?;
     } else {
         enrollment.retry_join.extend(request.lasting_targets());
+        // An interrupted `cluster create` may have left its marker.
+        bootstrap::clear_pending(machine)?;
     }
     if machine.is_set_up {
         needs_restart = config_file::update(machine, &enrollment)?;

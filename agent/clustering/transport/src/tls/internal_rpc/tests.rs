@@ -185,6 +185,27 @@ async fn stolen_self_issued_certificate_expires_quickly() {
 }
 
 #[test]
+fn join_tokens_need_a_secure_server_with_a_ca() {
+    let ca = Ca::new();
+    ca.issue("server", &["server.dc1.consul"], SystemTime::now() + DAY);
+    type Edit = fn(&mut RuntimeConfig);
+    let cases: [(Edit, &str); 4] = [
+        (|config| config.acl.enabled = false, "acl.enabled"),
+        (|config| config.gossip.encrypt = None, "gossip key"),
+        (|config| config.tls.internal_rpc.verify_incoming = false, "verify_incoming"),
+        (|_| {}, "a CA in tls.internal_rpc.cert_file"),
+    ];
+    for (edit, words) in cases {
+        let mut config = ca.config("server", true, |_| {});
+        (config.auto_encrypt.allow_join, config.acl.enabled) = (true, true);
+        config.gossip.encrypt = lictor_config::runtime::GossipKey::new(vec![1; 32]).ok();
+        edit(&mut config);
+        let error = InternalRpc::load(&config).err().unwrap().to_string();
+        assert!(error.contains("allow_join needs") && error.contains(words), "{error}");
+    }
+}
+
+#[test]
 fn missing_ca_or_certificate_error_names_config_key() {
     let ca = Ca::new();
     ca.issue("server", &["server.dc1.consul"], SystemTime::now() + DAY);
