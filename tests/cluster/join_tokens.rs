@@ -11,6 +11,19 @@ use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const SERVER: &str = "127.0.1.1";
+/// A mock of EC2 on port 8700, which lists the instances whose addresses are its arguments.
+const EC2_SCRIPT: &str = r#"
+import http.server, sys
+items = "".join(f"<item><privateIpAddress>{it}</privateIpAddress></item>" for it in sys.argv[1:])
+page = f"<R><reservationSet><item><instancesSet>{items}</instancesSet></item></reservationSet></R>"
+class Ec2(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(page.encode())
+http.server.HTTPServer(("127.0.0.1", 8700), Ec2).serve_forever()
+"#;
 
 struct Site {
     machine: Machine,
@@ -196,6 +209,27 @@ fn interrupted_join_and_missed_key_rotation_end_with_a_running_client() {
     site.wait_until_ready("127.0.2.1");
     assert_eq!(site.config("c1")["acl"]["tokens"]["agent"], secret);
     assert_eq!(site.admin("acl token list").matches("Agent c1").count(), 1);
+}
+
+#[test]
+fn one_token_serves_an_autoscaling_group() {
+    let network = Network::new();
+    let site = Site::new(&network);
+    let _server = site.create("s1", SERVER);
+    fs::write(site.path("token"), site.token("")).unwrap();
+    // The first instance runs no server.
+    let mut ec2 = site.machine.command("python3");
+    let _ec2 = Process::start(ec2.args(["-c", EC2_SCRIPT, "127.0.1.9", SERVER]), &site.path("ec2"));
+    // With a region, a key and an endpoint, the agent asks no metadata service.
+    let entry = "provider=aws tag_key=role tag_value=server region=r access_key_id=ID \
+                 secret_access_key=HUSH endpoint=http://127.0.0.1:8700";
+    for (name, address) in [("c1", "127.0.2.1"), ("c2", "127.0.2.2")] {
+        let flags = format!("-node {name} {} -timeout 2m", site.flags(name, address));
+        let client = site.spawn(name, &format!("cluster join {flags} -token-file token '{entry}'"));
+        site.wait_until_ready(address);
+        assert_eq!(site.config(name)["retry_join"], json!([format!("{SERVER}:8301"), entry]));
+        assert!(!client.log().contains("HUSH"), "{}", client.log());
+    }
 }
 
 #[test]
