@@ -24,10 +24,15 @@ pub struct Process {
 impl Process {
     /// Starts a command with stdout and stderr redirected to `log`.
     pub fn start(command: &mut Command, log: &Path) -> Self {
+        Self::start_with_input(command, Stdio::null(), log)
+    }
+
+    /// Like [`Self::start`], with `input` as stdin.
+    pub fn start_with_input(command: &mut Command, input: impl Into<Stdio>, log: &Path) -> Self {
         let file = File::create(log).expect("the test's directory is writable");
         let copy = file.try_clone().expect("a file handle can be copied");
         let child = command
-            .stdin(Stdio::null())
+            .stdin(input)
             .stdout(file)
             .stderr(copy)
             .spawn()

@@ -9,7 +9,7 @@ use std::{
 };
 
 use harness::{Agent, Process, binary::binary, eventually, fetch, ports, tools, within};
-use nix::sys::signal::Signal;
+use nix::{pty::openpty, sys::signal::Signal, unistd::write};
 use serde_json::{Value, json};
 
 const ROOT: &str = "8f2b1c44-5a0e-4d7b-9c63-1e4f7a9d2b50";
@@ -142,6 +142,27 @@ fn signals_reach_the_program_and_a_lost_registration_returns() {
     assert_eq!(api.wait(TIMEOUT).code(), Some(128 + 15));
     assert!(!Path::new("/proc").join(pid.trim()).exists());
     assert_eq!(mesh.get("/v1/agent/services"), json!({}));
+}
+
+#[test]
+fn program_in_a_terminal_gets_keys_and_signals_once() {
+    let mesh = Mesh::start();
+    let terminal = openpty(None, None).unwrap();
+    let script = "trap 'echo int >> got' INT; trap 'echo quit >> got; exit 5' QUIT; echo > up; \
+                  while :; do sleep 0.1; done";
+    let mut command = Command::new("setsid");
+    command.arg("--ctty").arg(binary("lictor")).args(["run", "-name", "api", "-port"]);
+    command.arg(ports::free().to_string()).args(["-shutdown-delay=0s", "--", "sh", "-c", script]);
+    command.env("CONSUL_HTTP_ADDR", mesh.agent.url("")).env("CONSUL_HTTP_TOKEN", mesh.token("api"));
+    let log = mesh.agent.dir().join("run.log");
+    let mut api =
+        Process::start_with_input(command.current_dir(mesh.agent.dir()), terminal.slave, &log);
+    mesh.wait_for_file("up");
+    write(&terminal.master, b"\x03").unwrap();
+    mesh.wait_for_file("got");
+    api.signal(Signal::SIGQUIT);
+    assert_eq!(api.wait(TIMEOUT).code(), Some(5), "{}", api.log());
+    assert_eq!(mesh.wait_for_file("got"), "int\nquit\n");
 }
 
 #[test]

@@ -107,7 +107,7 @@ impl Session<'_> {
                 let waited = GoDuration(self.timing.start_timeout);
                 bail!("The sidecar is not ready after {waited}, so the program was not started: {reason}");
             },
-            signal = self.signals.next() => return Ok(ExitCode::from(128 + signal as u8)),
+            received = self.signals.next() => return Ok(ExitCode::from(128 + received.signal as u8)),
         }
         let running = running.insert(program.start().context("Error starting the program")?);
         notify(&NotifyState::Ready);
@@ -156,14 +156,14 @@ impl Session<'_> {
     /// Passes on other signals until the program ends or is to stop. Cancel safe.
     async fn follow(&mut self, running: &mut Running) -> anyhow::Result<Stop> {
         loop {
-            let signal = tokio::select! {
+            let received = tokio::select! {
                 code = running.wait() => return Ok(Stop::Exit(code.context("waiting for the program")?)),
-                signal = self.signals.next() => signal,
+                received = self.signals.next() => received,
             };
-            match signal {
-                _ if running.has_received(signal) => {}
-                Signal::SIGTERM | Signal::SIGINT => return Ok(Stop::Signal(signal)),
-                _ => running.send(signal),
+            match received.signal {
+                _ if running.has_received(&received) => {}
+                signal @ (Signal::SIGTERM | Signal::SIGINT) => return Ok(Stop::Signal(signal)),
+                signal => running.send(signal),
             }
         }
     }

@@ -2,31 +2,31 @@
 
 use std::{
     env,
-    future::poll_fn,
+    future::pending,
     io,
     os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
     process::{ExitCode, ExitStatus},
-    task::Poll,
 };
 
 use anyhow::Context as _;
+use futures_util::StreamExt as _;
 use lictor_api::upstream::Upstream;
 use lictor_cli::{
     child::{Child, ignores_sighup},
     output,
 };
 use nix::{
+    libc::SI_KERNEL,
     sys::{
         prctl,
         signal::{Signal, kill, killpg},
     },
     unistd::{Pid, getpgrp, tcgetpgrp},
 };
-use tokio::{
-    process::Command,
-    signal::unix::{self, SignalKind, signal},
-};
+use signal_hook::iterator::exfiltrator::WithRawSiginfo;
+use signal_hook_tokio::SignalsInfo;
+use tokio::process::Command;
 
 use crate::cli::bound_child;
 
@@ -91,9 +91,9 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Returns whether the terminal has sent `signal` to the program too.
-    pub(super) fn has_received(&self, signal: Signal) -> bool {
-        self.shares_terminal && matches!(signal, Signal::SIGINT | Signal::SIGQUIT)
+    /// Returns whether the terminal has sent the signal to the program too.
+    pub(super) fn has_received(&self, received: &Received) -> bool {
+        self.shares_terminal && received.is_from_keyboard
     }
 
     /// Signals only the program itself, which decides about its workers.
@@ -118,7 +118,13 @@ fn exit_code(status: ExitStatus) -> ExitCode {
     code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
-pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
+pub(super) struct Received {
+    pub(super) signal: Signal,
+    /// Whether a key such as Ctrl-C has sent the signal, which goes to the whole foreground group.
+    is_from_keyboard: bool,
+}
+
+pub(super) struct Signals(SignalsInfo<WithRawSiginfo>);
 
 impl Signals {
     pub(super) fn listen() -> anyhow::Result<Self> {
@@ -126,19 +132,17 @@ impl Signals {
         // Under `nohup`, the program must keep ignoring SIGHUP.
         let all = [SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2].into_iter();
         let all = all.chain((!ignores_sighup()).then_some(SIGHUP));
-        let listen = |it: Signal| Ok((it, signal(SignalKind::from_raw(it as i32))?));
-        all.map(listen).collect::<io::Result<_>>().map(Self).context("listening for signals")
+        SignalsInfo::new(all.map(|it| it as i32)).map(Self).context("listening for signals")
     }
 
     /// Cancel safe.
-    pub(super) async fn next(&mut self) -> Signal {
-        poll_fn(|cx| {
-            let received = self
-                .0
-                .iter_mut()
-                .find_map(|(it, stream)| stream.poll_recv(cx).is_ready().then_some(*it));
-            received.map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
+    pub(super) async fn next(&mut self) -> Received {
+        while let Some(info) = self.0.next().await {
+            if let Ok(signal) = Signal::try_from(info.si_signo) {
+                let is_from_keyboard = info.si_code == SI_KERNEL && signal != Signal::SIGHUP;
+                return Received { signal, is_from_keyboard };
+            }
+        }
+        pending().await
     }
 }
