@@ -33,9 +33,9 @@ scp() {
 "#;
 
 /// Shell code that runs the next command block in the terminal's own shell, so that variables and
-/// background jobs persist.
-const RUN_BLOCK_SCRIPT: &str = "failed=0; source /tmp/block > /tmp/output 2>&1 < /dev/null; \
-                   echo $failed > /tmp/status";
+/// background jobs persist. Those jobs keep writing to the removed file.
+const RUN_BLOCK_SCRIPT: &str = "rm -f /tmp/output; failed=0; \
+    source /tmp/block > /tmp/output 2>&1 < /dev/null; echo $failed > /tmp/status";
 
 pub(super) struct Vm<'a> {
     machine: &'a Machine,
