@@ -27,11 +27,13 @@ http.server.HTTPServer(("127.0.0.1", 8700), Ec2).serve_forever()
 
 struct Site {
     machine: Machine,
+    /// A command that precedes each agent's command line.
+    launcher: &'static str,
 }
 
 impl Site {
     fn new(network: &Network) -> Self {
-        Self { machine: network.machine("host", Ipv4Addr::new(10, 0, 0, 1)) }
+        Self { machine: network.machine("host", Ipv4Addr::new(10, 0, 0, 1)), launcher: "" }
     }
 
     /// Prepares the directory `name` for an agent on `address`. Returns the flags that select it.
@@ -61,9 +63,9 @@ impl Site {
     }
 
     fn spawn(&self, name: &str, arguments: &str) -> Process {
-        let mut command = self.machine.command("sh");
+        let line = format!("exec {} consul {arguments}", self.launcher);
         let log = self.path(&format!("{name}.log"));
-        Process::start(command.args(["-c", &format!("exec consul {arguments}")]), &log)
+        Process::start(self.machine.command("sh").args(["-c", &line]), &log)
     }
 
     fn create(&self, name: &str, address: &str) -> Process {
@@ -149,7 +151,9 @@ fn bad_tokens_and_taken_names_get_one_error_and_leave_no_files() {
         (format!("-token {valid} -timeout 1s 127.0.1.3"), "onnection refused"),
         (format!("-token {valid} {valid}"), "in place of an address"),
         (format!("-token-file {valid} {SERVER}"), "needs a path"),
-        (format!("-token {valid} -node s1 {SERVER}"), "has a node named \"s1\""),
+        (format!("-token {valid} -node s1 {SERVER}"), "-prune s1; lictor acl token delete"),
+        (format!("-token {valid} -bind 192.0.2.1 {SERVER}"), "an address of this machine"),
+        (format!("-token {valid} http://{SERVER}"), "is a URL"),
         (format!("-token {valid} -node planned {SERVER}"), "acl token delete -id"),
         (format!("-token {valid} -node S1 {SERVER}"), "lowercase"),
     ] {
@@ -255,13 +259,15 @@ fn only_one_of_several_machines_gets_a_name() {
 #[test]
 fn two_hundred_agents_join_at_once_without_an_election() {
     let network = Network::alone();
-    let site = Site::new(&network);
+    let mut site = Site::new(&network);
     let mut servers = vec![site.create("s1", SERVER)];
     let token = site.token("-role server");
     for (name, address) in [("s2", "127.0.1.2"), ("s3", "127.0.1.3")] {
         servers.push(site.start_joined(name, address, &token));
         site.wait_until_ready(address);
     }
+    // Real clients have their own CPUs, and cannot starve the servers.
+    site.launcher = "chrt --idle 0";
     let term =
         || site.admin("info").lines().find(|it| it.trim().starts_with("term")).unwrap().to_owned();
     let (before, token) = (term(), site.token(""));

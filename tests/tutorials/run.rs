@@ -116,12 +116,14 @@ fn stopping_one_of_two_instances_fails_no_call() {
 fn signals_reach_the_program_and_a_lost_registration_returns() {
     let mesh = Mesh::start();
     let (token, port) = (mesh.token("api"), ports::free());
-    let flags = format!("-name api -port {port} -shutdown-delay 0s");
+    let public = ports::free();
+    let flags = format!("-name api -port {port} -sidecar-port {public} -shutdown-delay 0s");
     let script = "trap 'echo > usr1' USR1; echo $$ > pid; while :; do sleep 0.1; done";
     let mut api = mesh.run(&token, &flags, script);
     let pid = mesh.wait_for_file("pid");
     api.signal(Signal::SIGUSR1);
     mesh.wait_for_file("usr1");
+    assert_eq!(mesh.get(&format!("/v1/agent/service/api-{port}-sidecar-proxy"))["Port"], public);
 
     let mut twin = mesh.run(&token, &flags, "true");
     assert_eq!(twin.wait(TIMEOUT).code(), Some(1));
@@ -183,10 +185,11 @@ fn mistakes_neither_start_the_program_nor_register_it() {
     let mesh = Mesh::start();
     let (token, port, taken) = (mesh.token("web"), ports::free(), mesh.agent.ports.http);
     for (flags, expected) in [
-        (format!("-name api -port {port}"), "Permission denied"),
-        (format!("-name api -upstream db:{port} -start-timeout 3s"), "service:write"),
+        (format!("-name api -port {port}"), "token create -service-identity api"),
+        (format!("-name api -upstream db:{port} -start-timeout 3s"), "-service-identity api"),
         (format!("-name web -port {taken}"), "is in use"),
-        (format!("-name web -port {port} -upstream api:{port}"), "is in use"),
+        (format!("-name web -port {port} -upstream api:{port}"), "use the same port"),
+        (format!("-name web -port {port} -sidecar-port {taken}"), "is in use"),
         (format!("-name web -port {port} -upstream api"), "\"api\""),
         (format!("-name web -upstream api:{port} -check-path /"), "-check-path requires -port"),
     ] {

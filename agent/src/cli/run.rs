@@ -6,10 +6,12 @@ mod program;
 
 use std::{io, process::ExitCode, time::Duration};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
+use http::StatusCode;
 use lictor_api::{
     GoDuration,
-    client::Client,
+    client::{Client, ClientError},
+    error::{NO_SERVER_FOR_TOKEN, chain},
     spiffe::is_service_name,
     types::agent::{CheckDefinition, ServiceDefinition},
     upstream::Upstream,
@@ -21,6 +23,7 @@ use lictor_sidecar::{
     config::{Config, Limits, Servers, Source, Subject, Upstreams},
 };
 use lictor_telemetry::log;
+use tonic::Code;
 
 use self::{instance::Instance, lifecycle::Timing, program::Program};
 use super::connect_proxy::{
@@ -45,6 +48,9 @@ pub struct RunCommand {
     /// Upstream service and its local port, as name:port or name:port:datacenter; repeatable
     #[arg(long)]
     upstream: Vec<String>,
+    /// Port on which the sidecar accepts mesh connections; the agent assigns one from 21000 by default
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    sidecar_port: Option<u16>,
     /// Path of an HTTP health check, such as /health; a TCP check by default
     #[arg(long)]
     check_path: Option<String>,
@@ -99,7 +105,8 @@ upstream.
 After SIGTERM or SIGINT, the instance turns critical, and the program gets the signal after
 -shutdown-delay. SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are passed on at once. When the program ends,
 the sidecar drains and the service is deregistered. The exit code is the program's, or 128 plus the
-number of the signal that ended it.
+number of the signal that ended it. It is 127 for a missing program, 126 for one that cannot be
+executed, and 1 if the registration or the sidecar fails.
 
 Examples:
   lictor run -name api -port 8080 -check-path /health -- ./api
@@ -115,9 +122,9 @@ Examples:
         };
         let client = self.api.client()?.with_timeout(REQUEST_TIMEOUT);
         let definition = self.port.map(|port| self.definition(port)).transpose()?;
-        let instance = definition.map(|it| Instance::claim(client.clone(), it, &upstreams));
-        let instance = instance.transpose()?;
-        instance::check_ports(self.port, &upstreams)?;
+        let claim = |it| Instance::claim(client.clone(), it, self.sidecar_port, &upstreams);
+        let instance = definition.map(claim).transpose()?;
+        instance::check_ports(self.port, self.sidecar_port, &upstreams)?;
         let config = self.sidecar_config(&client, instance.as_ref(), upstreams)?;
         // Stdout belongs to the program.
         let _log =
@@ -129,8 +136,30 @@ Examples:
             start_timeout: self.start_timeout.0,
             shutdown_delay: self.shutdown_delay.unwrap_or(GoDuration::from_secs(2)).0,
         };
-        Box::pin(lifecycle::run(config, instance, program, timing)).await
+        let result = Box::pin(lifecycle::run(config, instance, program, timing)).await;
+        result.map_err(|error| with_token_hint(error, &self.name))
     }
+}
+
+/// Replaces the general hint for a denied request, which would suggest `-token`.
+fn with_token_hint(error: anyhow::Error, service: &str) -> anyhow::Error {
+    let is_denied = match (error.downcast_ref::<ClientError>(), error.downcast_ref()) {
+        (Some(ClientError::Status { status, body }), _) => {
+            *status == StatusCode::FORBIDDEN && !body.contains(NO_SERVER_FOR_TOKEN)
+        }
+        (_, Some(lictor_sidecar::Error::Refused { status, .. })) => {
+            matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
+        }
+        _ => false,
+    };
+    if !is_denied {
+        return error;
+    }
+    anyhow!(
+        "{}\n\nSet CONSUL_HTTP_TOKEN to the SecretID from 'lictor acl token create \
+         -service-identity {service}'.",
+        chain(error.as_ref())
+    )
 }
 
 impl RunCommand {
@@ -141,6 +170,7 @@ impl RunCommand {
             "-name {name:?} is not a service name; use letters, digits and -"
         );
         for (flag, is_set) in [
+            ("-sidecar-port", self.sidecar_port.is_some()),
             ("-check-path", self.check_path.is_some()),
             ("-check-interval", self.check_interval.is_some()),
             ("-tag", !self.tag.is_empty()),

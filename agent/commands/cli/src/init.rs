@@ -50,10 +50,10 @@ pub struct InitCommand {
     #[arg(long, value_parser = ["consul", "strict"])]
     profile: Option<String>,
     /// Add a client agent with this node name to an existing directory
-    #[arg(long, value_name = "NAME")]
+    #[arg(long)]
     add_client: Option<String>,
     /// Add a secondary datacenter with this name to an existing directory
-    #[arg(long, value_name = "DC")]
+    #[arg(long)]
     add_datacenter: Option<String>,
     /// Address of a primary server, for -add-datacenter; repeatable; the hosts in the primary's
     /// retry_join by default

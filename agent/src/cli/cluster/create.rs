@@ -29,7 +29,7 @@ use super::{
 
 #[derive(Debug, clap::Args)]
 pub struct CreateCommand {
-    /// Number of servers that the cluster will have; after a loss of all data, they wait for as many
+    /// Planned number of servers, which becomes their bootstrap_expect
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=7))]
     servers: u32,
     /// Datacenter
@@ -70,8 +70,8 @@ Examples:
         let machine = Machine::open(self.machine, true)?;
         ensure!(
             !machine.is_set_up || bootstrap::is_pending(&machine),
-            "{} is set up already, in {}. Start it with: {}\nTo add machines, run 'lictor join-token \
-             create'",
+            "{} is set up already, in {}. If its agent is stopped, run: {}\nTo add machines, run \
+             'lictor join-token create'",
             machine.node,
             machine.dir.display(),
             start::command_line(&machine)

@@ -73,13 +73,15 @@ Examples:
         let (node, role) = (&machine.node, credential.role);
         ensure!(
             machine.config.server == is_server,
-            "{node} is set up with another role than {role}"
+            "{node} is set up as a {}, but this token has the role {role}. Use a token for its \
+             role, or another -config-dir and -node",
+            if machine.config.server { "server" } else { "client" }
         );
         // The other servers of a new datacenter may have its CA already, so it must not change.
         let needs_restart = if role == JoinRole::Datacenter && machine.is_set_up {
             ensure!(
                 bootstrap::is_pending(&machine),
-                "{node} is set up already, as a server of {}. Start it with: {}",
+                "{node} is set up already, as a server of {}. If its agent is stopped, run: {}",
                 machine.config.datacenter,
                 start::command_line(&machine)
             );

@@ -137,10 +137,22 @@ impl Machine {
             has_data_dir,
             _directory: directory,
         };
+        machine.check_bind_address()?;
         if !is_set_up {
             machine.check_is_unused()?;
         }
         Ok(machine)
+    }
+
+    fn check_bind_address(&self) -> anyhow::Result<()> {
+        let address = self.config.bind_addr;
+        if let Err(error) = TcpListener::bind((address, 0)) {
+            let origin = if self.bind.is_some() { "-bind" } else { "the configured bind_addr" };
+            bail!(
+                "Cannot listen on {origin} {address} ({error}); pass an address of this machine with -bind"
+            );
+        }
+        Ok(())
     }
 
     fn check_is_unused(&self) -> anyhow::Result<()> {
@@ -156,9 +168,19 @@ impl Machine {
         Ok(())
     }
 
-    /// Fails if another program has the HTTP port, because it would receive this agent's tokens.
+    /// Fails if the agent could not start. Another program on the HTTP port would also receive this
+    /// agent's tokens.
     pub(super) fn check_agent_is_stopped(&self) -> anyhow::Result<()> {
-        for address in &self.config.listen.http {
+        let config = &self.config;
+        let lock = File::open(self.data_dir().join("lock"));
+        ensure!(
+            !lock.is_ok_and(|it| matches!(it.try_lock(), Err(TryLockError::WouldBlock))),
+            "An agent is running in {}; stop it, and repeat this command after it has exited",
+            self.data_dir().display()
+        );
+        let gossip = SocketAddr::new(config.serf_lan_bind, config.serf_lan_port);
+        let rpc = config.server.then_some(SocketAddr::new(config.bind_addr, config.server_port));
+        for address in config.listen.http.iter().chain([&gossip]).chain(&rpc) {
             if let Err(error) = TcpListener::bind(address) {
                 bail!(
                     "Cannot listen on {address} ({error}); if an agent is running, stop it first"

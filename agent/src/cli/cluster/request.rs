@@ -69,6 +69,10 @@ impl<'a> JoinRequest<'a> {
     ) -> anyhow::Result<Self> {
         let parse = |text: &'a String| {
             ensure!(!looks_like_token(text), "A join token is in place of an address; use -token");
+            ensure!(
+                is_auto_join(text) || !text.contains("://"),
+                "{text:?} is a URL; pass the server's HOST, or HOST:PORT with its RPC port"
+            );
             match Target::parse_configured(text, SERVER_PORT)? {
                 Target::Unusable(problem) => bail!("Invalid auto-join entry: {problem}"),
                 target => Ok((target, text.as_str())),

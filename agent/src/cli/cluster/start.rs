@@ -83,7 +83,7 @@ pub(super) async fn start(machine: Machine, needs_restart: bool) -> anyhow::Resu
         return Ok(ExitCode::SUCCESS);
     }
     if !has_unit(&machine) {
-        output::print_line(format!("{agent}. It runs now; to start it again: {command_line}\n"));
+        output::print_line(format!("{agent}. Starting it now; later, use: {command_line}\n"));
         let words = agent_words(&machine)?;
         let mut command = process::Command::new(&words[0]);
         prepare_agent(&machine, command.args(&words[1..]));

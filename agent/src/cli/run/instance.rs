@@ -4,6 +4,7 @@
 //! That check also removes the instance after this process was killed.
 
 use std::{
+    collections::HashMap,
     convert::Infallible,
     io,
     net::{Ipv4Addr, SocketAddr, TcpListener},
@@ -50,6 +51,7 @@ impl Instance {
     pub(super) fn claim(
         client: Client,
         mut definition: ServiceDefinition,
+        sidecar_port: Option<u16>,
         upstreams: &[Upstream],
     ) -> anyhow::Result<Self> {
         let id = &definition.id;
@@ -72,7 +74,8 @@ impl Instance {
         };
         let upstreams = upstreams.iter().map(registered_upstream).collect();
         let proxy = Some(ConnectProxyConfig { upstreams, ..ConnectProxyConfig::default() });
-        let sidecar = ServiceDefinition { proxy, checks: vec![alias], ..<_>::default() };
+        let port = sidecar_port.unwrap_or_default();
+        let sidecar = ServiceDefinition { port, proxy, checks: vec![alias], ..<_>::default() };
         definition.connect =
             Some(ConnectDefinition { native: false, sidecar_service: Some(Box::new(sidecar)) });
         Ok(Self { client, definition, _claim })
@@ -161,18 +164,24 @@ fn registered_upstream(upstream: &Upstream) -> catalog::Upstream {
 }
 
 /// Fails if a port is taken. Another program on `port` would pass the check and get the traffic.
-pub(super) fn check_ports(port: Option<u16>, upstreams: &[Upstream]) -> anyhow::Result<()> {
-    let own =
-        port.map(|port| (format!("-port {port}"), SocketAddr::from((Ipv4Addr::LOCALHOST, port))));
+pub(super) fn check_ports(
+    port: Option<u16>,
+    sidecar_port: Option<u16>,
+    upstreams: &[Upstream],
+) -> anyhow::Result<()> {
+    let own = [("-port", port), ("-sidecar-port", sidecar_port)].into_iter();
+    let own = own.filter_map(|(flag, port)| {
+        Some((format!("{flag} {}", port?), SocketAddr::from((Ipv4Addr::LOCALHOST, port?))))
+    });
     let local = upstreams.iter().map(|it| (format!("-upstream {it}"), it.bind()));
-    let mut bound = Vec::new();
-    for (flag, address) in own.into_iter().chain(local) {
-        match TcpListener::bind(address) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                bail!("{flag}: {address} is in use; stop the program on it, or choose another port")
-            }
-            // The program may have the right to a low port that this process lacks.
-            other => bound.extend(other.ok()),
+    let mut flags = HashMap::new();
+    for (flag, address) in own.chain(local) {
+        if let Some(earlier) = flags.insert(address, flag.clone()) {
+            bail!("{earlier} and {flag} use the same port; change one of them");
+        }
+        // Other errors are ignored: the program may have the right to a low port.
+        if TcpListener::bind(address).is_err_and(|it| it.kind() == io::ErrorKind::AddrInUse) {
+            bail!("{flag}: {address} is in use; stop the program on it, or choose another port");
         }
     }
     Ok(())

@@ -19,6 +19,8 @@ use super::{
 };
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const NOT_READY_HINT: &str = "Run 'lictor doctor' to check that the agent reaches a server. If the \
+                              sidecar's port is in use, choose another with -sidecar-port.";
 
 pub(super) struct Timing {
     pub(super) start_timeout: Duration,
@@ -105,7 +107,10 @@ impl Session<'_> {
             ready = timeout_at(self.start_deadline, self.sidecar.ready()) => if ready.is_err() {
                 let reason = self.sidecar.check().err().unwrap_or_default();
                 let waited = GoDuration(self.timing.start_timeout);
-                bail!("The sidecar is not ready after {waited}, so the program was not started: {reason}");
+                bail!(
+                    "The sidecar is not ready after {waited}, so the program was not started: \
+                     {reason}\n\n{NOT_READY_HINT}"
+                );
             },
             received = self.signals.next() => return Ok(ExitCode::from(128 + received.signal as u8)),
         }

@@ -18,7 +18,8 @@ const SOURCE_WRAPPED_LINE_LENGTH: usize = 80;
 
 /// Placeholders for flag values in the help, such as `DIR` in `-data-dir DIR`. Each element holds a
 /// placeholder and the suffixes of the flag names that use it. The first matching element applies.
-const VALUE_PLACEHOLDERS: [(&str, &[&str]); 10] = [
+const VALUE_PLACEHOLDERS: [(&str, &[&str]); 11] = [
+    ("NODE", &["add-client"]),
     ("FIELDS", &["append-filename"]),
     ("FILE", &["backup", "filename", "client-cert", "client-key"]),
     ("DIR", &["ca-path", "key-directory"]),

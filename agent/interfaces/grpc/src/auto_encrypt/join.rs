@@ -33,7 +33,7 @@ pub(super) fn handle(
 fn status(error: &JoinError) -> Status {
     let code = match error {
         JoinError::UnknownToken | JoinError::Expired(_) => Code::Unauthenticated,
-        JoinError::NodeExists(_) => Code::AlreadyExists,
+        JoinError::NodeExists { .. } => Code::AlreadyExists,
         JoinError::NodeHasToken { .. }
         | JoinError::TooManyNodes
         | JoinError::DatacenterExists(_)

@@ -167,16 +167,21 @@ impl Agent {
         if state.catalog.node(node).is_some()
             || present.any(|it| it.name.eq_ignore_ascii_case(node))
         {
-            return Err(JoinError::NodeExists(node.to_owned()));
+            let accessor = token_of(state, node, datacenter).map(|it| it.token.accessor_id.clone());
+            return Err(JoinError::NodeExists { name: node.to_owned(), accessor });
         }
         // A stopped client has left the catalog, but it may return.
         check_no_token(state, node, datacenter)
     }
 }
 
-fn check_no_token(state: &State, node: &str, datacenter: &str) -> Result<(), JoinError> {
+fn token_of(state: &State, node: &str, datacenter: &str) -> Option<Arc<StoredToken>> {
     let token = state.acl.token(&node_accessor(node, datacenter));
-    match token.or_else(|| state.acl.token(state.acl.token_of_node(node, datacenter)?)) {
+    token.or_else(|| state.acl.token(state.acl.token_of_node(node, datacenter)?))
+}
+
+fn check_no_token(state: &State, node: &str, datacenter: &str) -> Result<(), JoinError> {
+    match token_of(state, node, datacenter) {
         None => Ok(()),
         // The leader deletes it within seconds.
         Some(it) if it.expires.is_some_and(|end| end <= unix_now()) => Err(JoinError::Interrupted),

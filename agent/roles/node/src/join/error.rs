@@ -33,10 +33,12 @@ pub enum JoinError {
     #[error("the join token expired at {0}; create a new one with 'lictor join-token create'")]
     Expired(String),
     #[error(
-        "the cluster has a node named {0:?}; choose another name with -node. If that node is gone, \
-         run 'lictor force-leave -prune {0}' on a server"
+        "the cluster has a node named {name:?}; choose another name with -node. If that node is gone, \
+         wait until 'lictor members' shows it as failed, and run on a server: lictor force-leave \
+         -prune {name}{}",
+        accessor.as_ref().map(|it| format!("; lictor acl token delete -id {it}")).unwrap_or_default()
     )]
-    NodeExists(String),
+    NodeExists { name: String, accessor: Option<String> },
     #[error(
         "the name {name:?} belongs to a node with its own token; choose another name with -node. \
          If that node is gone, run 'lictor acl token delete -id {accessor}' on a server"
