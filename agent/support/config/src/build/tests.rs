@@ -180,9 +180,6 @@ fn errors_name_the_key_and_value() {
         (r#"{"auto_encrypt":{"tls":true}}"#, "auto_encrypt.tls can only be used on a client"),
         (r#"{"auto_encrypt":{"allow_tls":true,"dns_san":["server.dc1.consul"]}}"#, "dns_san"),
         (r#"{"auto_encrypt":{"dns_suffixes":["*.test"]}}"#, "is not a domain"),
-        (r#"{"auto_encrypt":{"allow_join":true}}"#, "needs auto_encrypt.allow_tls"),
-        (r#"{"auto_encrypt":{"cert_ttl":"9s"}}"#, "9s is not between 10s and"),
-        (r#"{"auto_encrypt":{"node_token_ttl":"0s"}}"#, "0s is not between 30s and"),
         (r#"{"connect":{"ca_config":{"leaf_cert_ttl":"1s"}}}"#, "leaf_cert_ttl is 1s"),
         (r#"{"acl":{"default_policy":"deny"}}"#, "with default_intention_policy = \"deny\""),
         (r#"{"security":{"profile":"Strict"}}"#, "\"Strict\" is neither"),
@@ -227,6 +224,18 @@ fn errors_name_the_key_and_value() {
         ),
         (r#"{"kubernetes":{}}"#, "acl must be {\"enabled\": true, \"default_policy\": \"deny\"}"),
         (r#"{"kubernetes":{},"acl":{"enabled":true}}"#, "every pod would have full access"),
+    ] {
+        let error = configured(json, true).unwrap_err().to_string();
+        assert!(error.contains(words), "{json}: {error}");
+    }
+}
+
+#[test]
+fn renewal_settings_are_checked() {
+    for (json, words) in [
+        (r#"{"auto_encrypt":{"allow_join":true}}"#, "needs auto_encrypt.allow_tls"),
+        (r#"{"auto_encrypt":{"cert_ttl":"9s"}}"#, "9s is not between 10s and"),
+        (r#"{"auto_encrypt":{"node_token_ttl":"0s"}}"#, "0s is not between 30s and"),
     ] {
         let error = configured(json, true).unwrap_err().to_string();
         assert!(error.contains(words), "{json}: {error}");
