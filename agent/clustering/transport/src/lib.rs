@@ -16,6 +16,7 @@ pub mod connections;
 pub mod dial;
 pub mod listener;
 pub mod network;
+pub mod pinned;
 pub mod servers;
 pub mod tls;
 

@@ -15,7 +15,7 @@ pub mod auto_encrypt;
 pub mod internal_rpc;
 pub mod material;
 mod own;
-pub mod pinned;
+pub(crate) mod pin;
 pub mod role;
 pub mod server_ca;
 #[cfg(test)]

@@ -20,10 +20,9 @@ use lictor_cli::output;
 use lictor_membership::join::{Resolve, Target};
 use lictor_node::Pools;
 use lictor_runtime::backoff::Backoff;
-use lictor_transport::tls::{
-    material,
+use lictor_transport::{
     pinned::{self, PinnedConnectError, PinnedConnection},
-    role,
+    tls::{material, role},
 };
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::time::{Instant, sleep, timeout, timeout_at};

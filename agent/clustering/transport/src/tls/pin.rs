@@ -1,71 +1,31 @@
-//! Connects a new agent to a server that it knows only from the pin in a join token.
+//! Verifies a server against the pin in a join token.
 //!
 //! INVARIANT: the handshake fails unless the pinned CA has certified the peer under the pinned name,
 //! so the token's secret reaches no other party.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::sync::Arc;
 
 use lictor_api::{
     join_credential::{Digest, pin},
     tls::{Purpose, Roots, provider},
     verify_signatures,
 };
-use lictor_runtime::Tasks;
 use rustls::{
     CertificateError, ClientConfig,
     client::danger::{ServerCertVerified, ServerCertVerifier},
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio::io::AsyncBufReadExt;
-use tokio_rustls::TlsConnector;
 
 use super::role;
-use crate::{
-    connections::{Connection, handshake},
-    network,
-};
 
-#[derive(Debug, thiserror::Error)]
-pub enum PinnedConnectError {
-    #[error("its CA does not match the join token, which is from another cluster or datacenter")]
-    OtherCa,
-    #[error(transparent)]
-    Io(#[from] io::Error),
-}
-
-pub struct PinnedConnection {
-    pub connection: Connection,
-    /// The server's certificate, followed by its CAs.
-    pub chain: Vec<CertificateDer<'static>>,
-}
-
-/// Opens a connection without a client certificate. The caller must set a timeout.
-pub async fn connect(
-    address: SocketAddr,
-    pin: Digest,
-) -> Result<PinnedConnection, PinnedConnectError> {
+pub(crate) fn client_config(pin: Digest) -> Result<ClientConfig, rustls::Error> {
     let mut config = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(io::Error::other)?
+        .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(PinVerifier(pin)))
         .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
-    let stream = network::connect(address).await?;
-    let connected = TlsConnector::from(Arc::new(config)).connect(address.ip().into(), stream).await;
-    let mut stream = connected.map_err(|error| {
-        match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-                PinnedConnectError::OtherCa
-            }
-            _ => error.into(),
-        }
-    })?;
-    // With TLS 1.3, a server rejects a missing certificate only after the handshake.
-    stream.fill_buf().await?;
-    let authority = address.to_string().parse().map_err(io::Error::other)?;
-    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-    Ok(PinnedConnection { connection: handshake(&Tasks::new(), stream, authority).await?, chain })
+    Ok(config)
 }
 
 #[derive(Debug)]
