@@ -64,7 +64,7 @@ fn listed_top_level_commands(list: &str) -> Vec<&str> {
 fn overview_lists_each_top_level_command_once() {
     let (overview, full_list) = (lictor_stdout("-h"), lictor_stdout("help -all"));
     let mut listed = listed_top_level_commands(&overview);
-    assert_eq!(listed[..5], ["demo", "init", "agent", "doctor", "explain"]);
+    assert_eq!(listed[..5], ["demo", "cluster", "run", "init", "agent"]);
     listed.sort_unstable();
     let expected = BTreeSet::from_iter(listed_top_level_commands(&full_list));
     assert_eq!(listed, Vec::from_iter(expected), "update COMMAND_SECTIONS in help.rs");
