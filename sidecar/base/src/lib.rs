@@ -9,3 +9,4 @@ pub mod drain;
 pub mod outcome;
 pub mod race;
 pub mod target;
+pub mod wake_filter;

@@ -5,8 +5,6 @@
 
 use std::{future::poll_fn, pin::Pin, task::Poll};
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
-
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Waits until one of `futures` completes, and removes it with `swap_remove`. Returns its index and
@@ -25,13 +23,4 @@ pub async fn first_completed<T>(futures: &mut Vec<BoxFuture<'_, T>>) -> (usize, 
         Poll::Pending
     })
     .await
-}
-
-/// Polls `future` only after its own waker was used. This keeps a rarely changing condition off the
-/// path of the requests that wake the same task.
-pub async fn poll_when_woken<T>(future: impl Future<Output = T>) -> T {
-    match FuturesUnordered::from_iter([future]).next().await {
-        Some(output) => output,
-        None => std::future::pending().await,
-    }
 }

@@ -395,6 +395,9 @@ impl TlsStream {
     /// Encrypts `bytes` into the send buffer, after a key update if one is due.
     fn append(&mut self, kind: ContentType, bytes: &[u8]) -> Result<(), Error> {
         self.update_key_if_due()?;
+        // The extra record is for the end of the stream.
+        let records = bytes.len().div_ceil(MAX_PLAINTEXT_BYTES) + 1;
+        self.unsent.reserve(bytes.len() + records * (HEADER_BYTES + TRAILER_BYTES));
         for part in bytes.chunks(MAX_PLAINTEXT_BYTES) {
             self.sealer.append(kind, part, &mut self.unsent)?;
         }

@@ -3,17 +3,23 @@
 
 use std::{
     io, mem,
+    pin::Pin,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
     task::{Context, Poll, ready},
 };
 
+use bytes::BufMut as _;
 use lictor_copy::{
     is_memory_tight, memory_limit,
     pacing::{ReceiveBuffer, SMALL_WRITE_BYTES},
 };
 use lictor_sidecar_base::count::{ConnectionCounter, ConnectionGuard};
 use socket2::SockRef;
-use tokio::{io::ReadBuf, net::TcpStream};
+use tokio::{
+    io::{AsyncRead, ReadBuf},
+    net::TcpStream,
+};
+use tokio_util::io::poll_read_buf;
 
 /// Below this memory limit, buffers have half their usual size.
 const SCARCE_MEMORY_BYTES: usize = 256 << 20;
@@ -126,23 +132,23 @@ pub(crate) struct ReadLimit {
 }
 
 impl ReadLimit {
-    /// Reads with `read`. `usual_limit` applies if the connection gets large reads.
+    /// `usual_limit` applies if the connection gets large reads.
     pub(crate) fn poll_read(
         &mut self,
+        cx: &mut Context<'_>,
+        reader: &mut (impl AsyncRead + Unpin + ?Sized),
         usual_limit: usize,
         buffer: &mut ReadBuf<'_>,
-        read: impl FnOnce(&mut ReadBuf<'_>) -> Poll<io::Result<()>>,
     ) -> Poll<io::Result<()>> {
         let is_small = is_memory_tight() || is_memory_scarce() && self.large_reads.is_none();
         let limit = if is_small { SMALL_READ_BYTES } else { usual_limit };
         self.has_grown |= buffer.remaining() > 2 * SMALL_MESSAGE_BYTES;
         if buffer.remaining() < limit {
-            return read(buffer);
+            return Pin::new(reader).poll_read(cx, buffer);
         }
-        let mut part = ReadBuf::new(buffer.initialize_unfilled_to(limit - 1));
-        ready!(read(&mut part))?;
-        let (count, is_full) = (part.filled().len(), part.remaining() == 0);
-        buffer.advance(count);
+        // A `ReadBuf` for the part would have to be zeroed in every poll.
+        let count = ready!(poll_read_buf(Pin::new(reader), cx, &mut buffer.limit(limit - 1)))?;
+        let is_full = count == limit - 1;
         if is_full && is_small && !is_memory_tight() {
             self.large_reads = LARGE_READERS.add(memory_limit() / MEMORY_PER_LARGE_READER);
         }

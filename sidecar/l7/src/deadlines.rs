@@ -5,7 +5,7 @@
 
 use std::{
     future::poll_fn,
-    pin::{Pin, pin},
+    pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -48,21 +48,20 @@ impl Deadlines {
         }))
     }
 
-    /// Runs `forwarding` until it completes or a timeout expires.
-    pub async fn limit<T>(
+    /// Runs `forwarding` until it completes or a timeout expires. The caller pins it, because an
+    /// `async fn` would store the large future twice.
+    pub fn limit<T>(
         &mut self,
         upload: &ClientBody,
-        forwarding: impl Future<Output = Result<T, Outcome>>,
-    ) -> Result<T, Outcome> {
-        let mut forwarding = pin!(forwarding);
-        poll_fn(|cx| match forwarding.as_mut().poll(cx) {
+        mut forwarding: Pin<&mut impl Future<Output = Result<T, Outcome>>>,
+    ) -> impl Future<Output = Result<T, Outcome>> {
+        poll_fn(move |cx| match forwarding.as_mut().poll(cx) {
             Poll::Pending => {
                 upload.handle().check_stall(cx)?;
                 self.poll_expired(cx, upload).map(Err)
             }
             ready => ready,
         })
-        .await
     }
 
     /// Returns the idle timeout, if there is one.

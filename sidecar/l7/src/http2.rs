@@ -6,6 +6,7 @@
 mod coalesce;
 pub(crate) mod discard;
 pub mod filter;
+pub(crate) mod hpack;
 pub mod path_aliases;
 pub(crate) mod receive;
 pub(crate) mod send;

@@ -15,6 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::Either;
 use http::{Request, Response};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{task::coop::unconstrained, time::sleep};
@@ -96,6 +97,8 @@ pub struct SendError {
     pub reason: String,
 }
 
+type SendResult = Result<Response<UpstreamBody>, SendError>;
+
 impl HttpPool {
     /// Returns a pooled connection that can take another request.
     pub fn take<T>(&self, is_http2: bool, generation: &Arc<T>) -> Option<Lease> {
@@ -111,7 +114,7 @@ impl HttpPool {
         } else {
             loop {
                 let (mut connection, ..) = self.lock().http1.pop()?;
-                if is_current(&connection.origin) && connection.is_idle() {
+                if is_current(&connection.origin) && connection.is_still_idle() {
                     break LeasedConnection::Http1(connection);
                 }
             }
@@ -203,20 +206,12 @@ impl Lease {
         }
     }
 
-    /// Sends a request, and waits for the head of its response.
-    pub async fn send(
-        self,
-        request: Request<RequestBody>,
-    ) -> Result<Response<UpstreamBody>, SendError> {
+    /// Queues a request at once, so that the future need not store it. The future sends it, and
+    /// waits for the head of its response.
+    pub fn send(self, request: Request<RequestBody>) -> impl Future<Output = SendResult> {
         match self.connection {
-            LeasedConnection::Http1(mut connection) => {
-                let response = connection.send(request).await?;
-                Ok(response.map(|body| UpstreamBody::from_http1(body, connection)))
-            }
-            LeasedConnection::Http2(connection) => {
-                let (response, stream) = connection.send(request).await?;
-                Ok(response.map(|body| UpstreamBody::from_http2(body, stream)))
-            }
+            LeasedConnection::Http1(connection) => Either::Left(connection.send(request)),
+            LeasedConnection::Http2(connection) => Either::Right(connection.send(request)),
         }
     }
 

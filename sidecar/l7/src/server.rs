@@ -21,7 +21,7 @@ use std::{
 };
 
 use lictor_copy::OpenConnectionGuard;
-use lictor_sidecar_base::{drain::Drain, outcome::Outcome, race::poll_when_woken};
+use lictor_sidecar_base::{drain::Drain, outcome::Outcome, wake_filter::poll_when_woken};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

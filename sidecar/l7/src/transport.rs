@@ -29,7 +29,10 @@ use tokio::{
     time::timeout,
 };
 
-use lictor_sidecar_base::race::BoxFuture;
+use lictor_sidecar_base::{
+    race::BoxFuture,
+    wake_filter::{WakeFilter, WakeSignal},
+};
 
 use crate::{
     buffers::{
@@ -73,6 +76,8 @@ pub(crate) struct Transport {
     /// Signals that the peer has sent its first bytes.
     first_read: Option<oneshot::Sender<()>>,
     is_http1: bool,
+    /// hyper tries about seven reads for each response.
+    read_filter: WakeFilter,
     pub(crate) read_limit: ReadLimit,
     receive_buffer: ReceiveBuffer,
     send_queue: SendQueue,
@@ -145,19 +150,14 @@ impl Socket {
         }
     }
 
-    fn poll_read(
-        &mut self,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
+    /// Fails if the peer is no longer trusted.
+    fn reader(&mut self) -> io::Result<&mut (dyn AsyncRead + Unpin)> {
         match self {
-            Self::Application(tcp) => Pin::new(tcp).poll_read(cx, buffer),
-            Self::Origin(tls) => Pin::new(&mut **tls).poll_read(cx, buffer),
+            Self::Application(tcp) => Ok(tcp),
+            Self::Origin(tls) => Ok(&mut **tls),
             Self::Instance(instance) => match instance.trust.is_trusted() {
-                true => Pin::new(&mut instance.stream).poll_read(cx, buffer),
-                false => Poll::Ready(Err(io::Error::other(
-                    "the peer's certificate or root CA was revoked",
-                ))),
+                true => Ok(&mut instance.stream),
+                false => Err(io::Error::other("the peer's certificate or root CA was revoked")),
             },
         }
     }
@@ -181,12 +181,18 @@ impl Transport {
             progress,
             first_read,
             is_http1,
+            read_filter: WakeFilter::default(),
             read_limit,
             receive_buffer: ReceiveBuffer::default(),
             send_queue: SendQueue::default(),
             lost_peer: LostPeerDetector::default(),
             upload_error: None,
         }
+    }
+
+    /// Tells whether an HTTP/1 socket may have become readable.
+    pub(crate) fn read_signal(&self) -> &Arc<WakeSignal> {
+        self.read_filter.signal()
     }
 
     /// After a failed request, returns whether the request provably reached no application.
@@ -313,10 +319,12 @@ impl AsyncRead for Transport {
     ) -> Poll<io::Result<()>> {
         let (transport, before) = (self.get_mut(), buffer.filled().len());
         transport.receive_buffer.begin_read(transport.socket.tcp());
-        let mut read = |buffer: &mut ReadBuf<'_>| transport.socket.poll_read(cx, buffer);
-        let read = match transport.is_http1 {
-            true => transport.read_limit.poll_read(response_read_bytes(), buffer, read),
-            false => read(buffer),
+        let read = match transport.socket.reader() {
+            Ok(reader) if transport.is_http1 => transport.read_filter.poll(cx, |cx| {
+                transport.read_limit.poll_read(cx, reader, response_read_bytes(), buffer)
+            }),
+            Ok(reader) => Pin::new(reader).poll_read(cx, buffer),
+            Err(error) => Poll::Ready(Err(error)),
         };
         let count = buffer.filled().len() - before;
         if transport.is_http1 {

@@ -16,7 +16,8 @@ use lictor_rules::gateway::Client;
 use lictor_sidecar_base::{
     capacity::{Charge, Phase, Share},
     outcome::{Class, Outcome, Side},
-    race::{BoxFuture, poll_when_woken},
+    race::BoxFuture,
+    wake_filter::poll_when_woken,
 };
 use lictor_sidecar_net::{
     listener::{Accepted, prepare_accepted},

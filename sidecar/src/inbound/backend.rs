@@ -9,7 +9,7 @@ mod dialer;
 mod forward;
 mod tls;
 
-use std::{net::IpAddr, sync::Arc, time::Instant};
+use std::{net::IpAddr, pin::pin, sync::Arc, time::Instant};
 
 use http::{Response, header, request::Parts};
 use lictor_l7::{
@@ -149,12 +149,14 @@ impl Backend {
         let Exchange { record, upload, deadlines, permit, .. } = exchange;
         let (cluster, upload) = (&self.cluster, &*upload);
         let mut forwarding = Forwarding { cluster, head, upload, record, is_http2, rewrites_host };
-        let forwarded = deadlines.limit(upload, async {
-            *permit = Some(self.limiter.admit(self.request_limits(is_http2)).await?);
-            let (failover, dialer) = self.begin(selection).await?;
-            forwarding.send(failover, &dialer).await
-        });
-        let forwarded = forwarded.await;
+        let forwarded = {
+            let sending = pin!(async {
+                *permit = Some(self.limiter.admit(self.request_limits(is_http2)).await?);
+                let (failover, dialer) = self.begin(selection).await?;
+                forwarding.send(failover, &dialer).await
+            });
+            deadlines.limit(upload, sending).await
+        };
         // An attempt that is still running has timed out.
         if let (Err(_), Some(attempt)) = (&forwarded, &forwarding.record.attempt) {
             cluster.record_response(attempt, true);

@@ -21,7 +21,7 @@ use lictor_sidecar_authorization::{
 };
 use lictor_sidecar_base::{
     outcome::{Class, Outcome, Side},
-    race::poll_when_woken,
+    wake_filter::poll_when_woken,
 };
 use lictor_sidecar_net::{
     protocol::frame::{Answer, Stream},

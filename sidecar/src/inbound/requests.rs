@@ -5,6 +5,7 @@
 
 use std::{
     io,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -75,10 +76,10 @@ impl Handler<TrackedRequest> for InboundRequests {
         TrackedRequest::begin(&self.source, head)
     }
 
-    fn handle(self: Arc<Self>, head: Parts, exchange: Box<Exchange>) -> PendingResponse {
+    fn handle(self: Arc<Self>, mut head: Parts, exchange: Box<Exchange>) -> PendingResponse {
         Box::pin(async move {
             let is_first = exchange.is_first_on_connection();
-            let mut response = self.respond(head, exchange).await;
+            let mut response = self.respond(&mut head, exchange).await;
             if is_first && self.is_lictor_peer {
                 response.headers_mut().insert(LICTOR_PEER, MARKER);
             }
@@ -94,7 +95,7 @@ impl InboundRequests {
 
     async fn respond(
         &self,
-        mut head: Parts,
+        head: &mut Parts,
         mut exchange: Box<Exchange>,
     ) -> Response<ResponseBody> {
         let proxy = self.inbound.proxy_settings();
@@ -108,7 +109,7 @@ impl InboundRequests {
         }
         let authorizer = &self.inbound.authorizer;
         let Admission { response_headers: added, is_unmatched } =
-            match authorizer.authorize_request(&self.caller, &mut head, &exchange.upload).await {
+            match authorizer.authorize_request(&self.caller, head, &exchange.upload).await {
                 Ok(admission) => admission,
                 Err(refusal) => {
                     let Refusal { outcome, response } = *refusal;
@@ -118,7 +119,7 @@ impl InboundRequests {
         if is_unmatched {
             exchange.record.telemetry.mark_unmatched();
         }
-        let mut response = match self.forward(&mut head, &mut exchange, &proxy).await {
+        let mut response = match self.forward(head, &mut exchange, &proxy).await {
             Ok(response) => response,
             Err(outcome) => return self.reject(exchange, outcome),
         };
@@ -185,9 +186,8 @@ impl InboundRequests {
             return Box::pin(backend.forward(head, exchange, client, is_http2)).await;
         }
         let Exchange { record, upload, deadlines, .. } = exchange;
-        deadlines
-            .limit(upload, self.send(head, upload, &mut record.telemetry, proxy, is_http2))
-            .await
+        let sending = pin!(self.send(head, upload, &mut record.telemetry, proxy, is_http2));
+        deadlines.limit(upload, sending).await
     }
 
     /// Sends a request to the application. Uses another connection if the application had closed

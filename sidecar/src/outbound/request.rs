@@ -1,6 +1,6 @@
 //! Applies the routes of an upstream to one request, from an application or from a gateway's client.
 
-use std::{net::IpAddr, time::Instant};
+use std::{net::IpAddr, pin::pin, time::Instant};
 
 use http::{HeaderName, HeaderValue, Response, header, request::Parts};
 use lictor_l7::{deadlines::Deadlines, limits::RequestLimits, pool::UpstreamBody};
@@ -127,11 +127,13 @@ impl HttpCluster {
         let (cluster, selection) = (self, Selection { only, hash, defaults_to_round_robin: true });
         let mut forwarding =
             Forwarding { head, upload, record, attempt, cluster, selection, is_http2, drain };
-        let forwarded = deadlines.limit(upload, async {
-            *permit = Some(self.limiter.admit(limits).await?);
-            forwarding.send_with_retries(retry).await
-        });
-        let forwarded = forwarded.await;
+        let forwarded = {
+            let sending = pin!(async {
+                *permit = Some(self.limiter.admit(limits).await?);
+                forwarding.send_with_retries(retry).await
+            });
+            deadlines.limit(upload, sending).await
+        };
         // An attempt that is still running has timed out.
         if let (Err(_), Some(attempt)) = (&forwarded, &attempt) {
             self.handle.record_response(attempt, true);

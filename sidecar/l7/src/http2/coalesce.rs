@@ -25,13 +25,15 @@ pub(crate) struct Coalescing<T> {
     buffer: Vec<u8>,
     /// Number of bytes at the start of `buffer` that the socket has accepted.
     written: usize,
+    /// The size of the last buffer. The next one starts with it, so that it rarely has to grow.
+    last_bytes: usize,
     /// Whether the last write found the socket full. The socket then wakes the task.
     is_blocked: bool,
 }
 
 impl<T: AsyncWrite + Unpin> Coalescing<T> {
     pub(super) fn new(socket: T) -> Self {
-        Self { socket, buffer: Vec::new(), written: 0, is_blocked: false }
+        Self { socket, buffer: Vec::new(), written: 0, last_bytes: 0, is_blocked: false }
     }
 
     fn poll_write_buffer(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -46,6 +48,7 @@ impl<T: AsyncWrite + Unpin> Coalescing<T> {
             }
         }
         ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
+        self.last_bytes = self.buffer.len();
         // Free the buffer, so that an idle connection holds none.
         (self.buffer, self.written, self.is_blocked) = (Vec::new(), 0, false);
         Poll::Ready(Ok(()))
@@ -78,7 +81,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Coalescing<T> {
             ready!(self.poll_write_buffer(cx))?;
         }
         if self.buffer.is_empty() {
-            self.buffer.reserve(4096);
+            self.buffer =
+                Vec::with_capacity(self.last_bytes.min(limit).next_power_of_two().max(4096));
             cx.waker().wake_by_ref();
         }
         self.buffer.extend_from_slice(bytes);

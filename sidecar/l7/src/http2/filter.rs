@@ -19,7 +19,7 @@ use bytes::{Buf as _, Bytes};
 use httlib_huffman::{DecoderSpeed, decode};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::path_aliases::PathAliases;
+use super::{hpack::may_have_long_code, path_aliases::PathAliases};
 use crate::target::{escape_target, repair_authority};
 
 const PREFACE_BYTES: usize = 24;
@@ -187,7 +187,7 @@ impl<'a> HeaderBlock<'a> {
         let value = self.read_string()?;
         let repaired = match (index, literal_name.as_slice()) {
             (1, _) | (_, b":authority") => repair_authority(&decode_string(value)?),
-            (4 | 5, _) | (_, b":path") if filter.repairs_paths => {
+            (4 | 5, _) | (_, b":path") if filter.repairs_paths && may_need_escapes(value) => {
                 let path = decode_string(value)?;
                 if is_added_to_table {
                     filter.aliases.as_ref().and_then(|it| it.add(&path))
@@ -228,6 +228,11 @@ impl<'a> HeaderBlock<'a> {
         self.at += count;
         Some(bytes)
     }
+}
+
+/// Avoids decoding most paths. Every character that needs an escape has a long Huffman code.
+fn may_need_escapes((is_coded, path): (bool, &[u8])) -> bool {
+    !is_coded || may_have_long_code(path)
 }
 
 fn decode_string((is_coded, bytes): (bool, &[u8])) -> Option<Vec<u8>> {

@@ -14,6 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http::{Request, Response};
 use hyper::{
     body::{Body, Frame, Incoming},
@@ -22,7 +23,10 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use lictor_api::error::chain;
 use lictor_copy::memory_limit;
-use lictor_sidecar_base::count::{ConnectionCounter, ConnectionGuard};
+use lictor_sidecar_base::{
+    count::{ConnectionCounter, ConnectionGuard},
+    wake_filter::WakeSignal,
+};
 use tokio::{
     io::{AsyncRead as _, ReadBuf},
     task::coop::unconstrained,
@@ -31,6 +35,7 @@ use tokio::{
 
 use super::{
     ConnectionOrigin, HttpPool, LATE_UPLOAD_TIMEOUT, MAX_RESPONSE_HEADER_BYTES, SendError,
+    SendResult, UpstreamBody,
 };
 use crate::{
     broken_body::BrokenBody,
@@ -55,6 +60,7 @@ pub(super) struct Http1Connection {
     pub(super) origin: ConnectionOrigin,
     state: State,
     pub(super) progress: Arc<Progress>,
+    read_signal: Arc<WakeSignal>,
     upload: UploadHandle,
     /// Counts the grown buffers of an idle connection.
     idle_buffers: Option<ConnectionGuard<'static>>,
@@ -109,6 +115,7 @@ impl Http1Connection {
         Box::new(Self {
             origin,
             progress: Arc::clone(&transport.progress),
+            read_signal: Arc::clone(transport.read_signal()),
             state: State::Bare(transport),
             upload: UploadHandle::default(),
             idle_buffers: None,
@@ -154,6 +161,12 @@ impl Http1Connection {
         }
     }
 
+    /// Like [`Self::is_idle`], for a pooled connection. Only its socket can end that state.
+    pub(super) fn is_still_idle(&mut self) -> bool {
+        let is_open = matches!(self.state, State::Active(_) | State::Bare(_));
+        is_open && !self.read_signal.may_be_ready() || self.is_idle()
+    }
+
     pub(super) fn has_upload(&self) -> bool {
         !self.upload.is_empty()
     }
@@ -183,8 +196,8 @@ impl Http1Connection {
         }
     }
 
-    /// Gives a bare connection its hyper state. This does no I/O.
-    async fn activate(&mut self) {
+    /// Gives a bare connection its hyper state. hyper's handshake does no I/O, and never waits.
+    fn activate(&mut self) {
         let Some((transport, _)) = self.take_transport() else { return };
         let handshake = Builder::new()
             .max_buf_size(MAX_RESPONSE_HEADER_BYTES)
@@ -192,28 +205,64 @@ impl Http1Connection {
             .allow_obsolete_multiline_headers_in_responses(true)
             .allow_spaces_after_header_name_in_responses(true)
             .handshake(TokioIo::new(transport));
-        if let Ok((sender, driver)) = handshake.await {
+        if let Some(Ok((sender, driver))) = handshake.now_or_never() {
             self.state = State::Active(Box::new(Active { sender, driver }));
         }
     }
 
-    pub(super) async fn send(
+    /// Passes a request to hyper. Returns `None` if the connection has closed.
+    fn queue(
         &mut self,
         request: Request<RequestBody>,
-    ) -> Result<Response<Incoming>, SendError> {
+    ) -> Option<impl Future<Output = hyper::Result<Response<Incoming>>> + use<>> {
         if matches!(self.state, State::Bare(_)) {
-            Box::pin(self.activate()).await;
+            self.activate();
         }
-        let State::Active(active) = &mut self.state else {
-            return Err(SendError { is_unreached: true, reason: "connection closed".to_owned() });
-        };
+        let State::Active(active) = &mut self.state else { return None };
         (self.upload, self.idle_buffers) = (request.body().handle().clone(), None);
         self.progress.begin_request(!request.body().is_end_stream(), restore_query(&request));
         let request = request.map(|body| PacedBody { body, progress: Arc::clone(&self.progress) });
         // Exempt the response from tokio's cooperative scheduling, which needs a real waker.
-        let mut response = pin!(unconstrained(active.sender.send_request(request)));
+        Some(unconstrained(active.sender.send_request(request)))
+    }
+
+    pub(super) fn send(
+        mut self: Box<Self>,
+        request: Request<RequestBody>,
+    ) -> impl Future<Output = SendResult> {
+        let response = self.queue(request);
+        async move {
+            let response = pin!(response);
+            let Some(response) = response.as_pin_mut() else {
+                let reason = "connection closed".to_owned();
+                return Err(SendError { is_unreached: true, reason });
+            };
+            let reason = match self.wait_for_response(response).await {
+                Ok(mut response) => {
+                    self.is_lictor_peer |= response.headers_mut().remove(LICTOR_PEER).is_some();
+                    self.has_error_status = response.status().as_u16() >= 400;
+                    return Ok(response.map(|body| UpstreamBody::from_http1(body, self)));
+                }
+                Err(error) => chain(&error),
+            };
+            let is_lictor_peer = self.is_lictor_peer;
+            let confirming = self
+                .take_transport()
+                .map(|(transport, _)| Box::pin(transport.confirm_unreached(is_lictor_peer)));
+            let is_unreached = match confirming {
+                Some(confirming) => confirming.await,
+                None => false,
+            };
+            Err(SendError { is_unreached, reason })
+        }
+    }
+
+    fn wait_for_response<F: Future>(
+        &mut self,
+        mut response: Pin<&mut F>,
+    ) -> impl Future<Output = F::Output> {
         let mut is_first_poll = true;
-        let response = poll_fn(|cx| {
+        poll_fn(move |cx| {
             let without_waker = &mut Context::from_waker(Waker::noop());
             // hyper leaves its waker in the response body, so taking the first frame would wake this
             // task for nothing. Only an upload needs that waker, because a pending body drives the
@@ -226,24 +275,7 @@ impl Http1Connection {
             }
             self.drive(cx);
             response.as_mut().poll(without_waker)
-        });
-        let reason = match response.await {
-            Ok(mut response) => {
-                self.is_lictor_peer |= response.headers_mut().remove(LICTOR_PEER).is_some();
-                self.has_error_status = response.status().as_u16() >= 400;
-                return Ok(response);
-            }
-            Err(error) => chain(&error),
-        };
-        let is_lictor_peer = self.is_lictor_peer;
-        let confirming = self
-            .take_transport()
-            .map(|(transport, _)| Box::pin(transport.confirm_unreached(is_lictor_peer)));
-        let is_unreached = match confirming {
-            Some(confirming) => confirming.await,
-            None => false,
-        };
-        Err(SendError { is_unreached, reason })
+        })
     }
 
     /// Returns the socket, and the bytes that were read after a 101 response.
@@ -313,7 +345,7 @@ mod tests {
         let (mut application, _) = listener.accept().await.unwrap();
         let (generation, drain) = (Arc::new(()), Drain::default());
         let origin = ConnectionOrigin { address, generation, pool: Weak::new(), drain };
-        let mut connection = Http1Connection::new(socket, origin);
+        let connection = Http1Connection::new(socket, origin);
         let upload = ClientBody::new(IncomingBody::Ended, || unreachable!());
         let mut sending = pin!(connection.send(Request::new(upload.begin_attempt().unwrap())));
 
@@ -333,7 +365,7 @@ mod tests {
         let mut body = timeout(Duration::from_secs(20), receiving).await.unwrap().into_body();
 
         let earlier_wakes = wakes.0.load(Relaxed);
-        assert!(matches!(Pin::new(&mut body).poll_frame(cx), Poll::Ready(Some(Ok(_)))));
+        assert!(matches!(body.poll_frame(cx), Poll::Ready(Some(Ok(_)))));
         assert_eq!(wakes.0.load(Relaxed), earlier_wakes);
     }
 }

@@ -1,7 +1,7 @@
 //! An HTTP/2 client connection, which concurrent requests share.
 
 use std::{
-    future::{pending, poll_fn},
+    future::{pending, poll_fn, ready},
     io,
     pin::Pin,
     sync::{
@@ -13,16 +13,18 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::Either;
 use h2::{Reason, client::SendRequest};
 use http::{Request, Response};
 use hyper::body::Body as _;
 use lictor_api::error::chain;
-use lictor_sidecar_base::race::poll_when_woken;
+use lictor_sidecar_base::wake_filter::poll_when_woken;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
 use super::{
-    ConnectionOrigin, LATE_UPLOAD_TIMEOUT, MAX_RESPONSE_HEADER_BYTES, SendError,
+    ConnectionOrigin, LATE_UPLOAD_TIMEOUT, MAX_RESPONSE_HEADER_BYTES, SendError, SendResult,
+    UpstreamBody,
     liveness::{Liveness, send_ping},
 };
 use crate::{
@@ -31,6 +33,7 @@ use crate::{
     http2::{
         MAX_STREAMS, client_builder,
         filter::FrameFilter,
+        hpack::exclude_unique_values,
         send::BodySender,
         window::{Demand, Windows},
         wrap_socket,
@@ -49,6 +52,7 @@ pub(super) struct Http2Connection {
     is_going_away: AtomicBool,
     /// Whether a request has started since the last call of [`Self::was_used`].
     has_new_request: AtomicBool,
+    has_sent: AtomicBool,
     liveness: Arc<Liveness>,
     demand: Arc<Demand>,
 }
@@ -109,6 +113,7 @@ impl Http2Connection {
             sender: Mutex::new(sender),
             is_going_away,
             has_new_request,
+            has_sent: AtomicBool::new(false),
             liveness,
             demand,
         }))
@@ -139,39 +144,47 @@ impl Http2Connection {
         connection.has_new_request.swap(false, Relaxed) || Arc::strong_count(connection) > 1
     }
 
-    pub(super) async fn send(
+    pub(super) fn send(
         self: Arc<Self>,
         request: Request<RequestBody>,
-    ) -> Result<(Response<IncomingBody>, Http2Stream), SendError> {
+    ) -> impl Future<Output = SendResult> {
         let (mut head, body) = request.into_parts();
         remove_illegal_http2_headers(&mut head.headers);
+        // The first request adds the names to the HPACK table, so that later ones can refer to them.
+        if self.has_sent.load(Relaxed) {
+            exclude_unique_values(&mut head.headers);
+        } else {
+            self.has_sent.store(true, Relaxed);
+        }
         let is_grpc = grpc::is_grpc(&head.headers);
         let deadline =
             is_grpc.then(|| Instant::now().checked_add(grpc::request_timeout(&head.headers)?));
         let (mut sender, is_empty) = (self.sender().clone(), body.is_end_stream());
         let sent = sender.send_request(Request::from_parts(head, ()), is_empty);
-        drop(sender);
-        let (mut response, upload) = sent.map_err(|error| self.describe_failure(&error, true))?;
+        let (mut response, upload) = match sent {
+            Ok(sent) => sent,
+            Err(error) => return Either::Left(ready(Err(self.describe_failure(&error, true)))),
+        };
         let upload = (!is_empty).then(|| Box::new((BodySender::new(upload), body)));
         let mut stream = Http2Stream { connection: self, upload };
-        let response = poll_fn(|cx| {
-            stream.drive_upload(cx);
-            Pin::new(&mut response).poll(cx)
-        });
-        match (response.await, deadline) {
-            (Ok(mut response), _) => {
-                let marker = response.headers_mut().remove(LICTOR_PEER);
-                stream.connection.liveness.record_response(marker.is_some());
-                Ok((
-                    response.map(|it| IncomingBody::from_http2(it, &stream.connection.demand)),
-                    stream,
-                ))
-            }
-            (Err(error), Some(deadline)) if peer_reset(&error) == Some(Reason::CANCEL) => {
-                Ok((canceled_call_response(deadline), stream))
-            }
-            (Err(error), _) => Err(stream.connection.describe_failure(&error, false)),
-        }
+        Either::Right(async move {
+            let response = poll_fn(|cx| {
+                stream.drive_upload(cx);
+                Pin::new(&mut response).poll(cx)
+            });
+            let response = match (response.await, deadline) {
+                (Ok(mut response), _) => {
+                    let marker = response.headers_mut().remove(LICTOR_PEER);
+                    stream.connection.liveness.record_response(marker.is_some());
+                    response.map(|it| IncomingBody::from_http2(it, &stream.connection.demand))
+                }
+                (Err(error), Some(deadline)) if peer_reset(&error) == Some(Reason::CANCEL) => {
+                    canceled_call_response(deadline)
+                }
+                (Err(error), _) => return Err(stream.connection.describe_failure(&error, false)),
+            };
+            Ok(response.map(|body| UpstreamBody::from_http2(body, stream)))
+        })
     }
 
     /// Also retires the connection, unless the failure affects only one stream.

@@ -119,9 +119,7 @@ impl<'a> ClientSocket<'a> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         self.receive_buffer.begin_read(self.stream.tcp());
-        let read = self.read_limit.poll_read(REQUEST_READ_BYTES, buffer, |buffer| {
-            Pin::new(self.stream.io()).poll_read(cx, buffer)
-        });
+        let read = self.read_limit.poll_read(cx, self.stream.io(), REQUEST_READ_BYTES, buffer);
         self.receive_buffer.end_read(self.stream.tcp(), buffer.filled().len() - before);
         self.session.read_memory.set(&self.receive_buffer, &self.read_limit, true);
         read
