@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154 # run.sh sources this file and sets here, work and started.
 # shellcheck disable=SC2034 # The helpers in bench-http.sh read the request settings and last_rate.
-# lictor's API gateway, Envoy and nginx in alternating rounds against the same backend. Prints
-# Markdown tables, and fails if any request fails.
+# lictor's API gateway, Envoy, HAProxy and nginx in alternating rounds against the same backend.
+# Prints Markdown tables, and fails if any request fails.
 #
 # Each gateway has one worker and terminates TLS 1.3 with the same ECDSA certificate. It routes
 # among 10 hosts with 10 paths each, and sets x-forwarded-for, x-forwarded-proto and x-request-id.
@@ -27,7 +27,7 @@
 # GATEWAYS="lictor nginx" selects the gateways. PROFILE_DIR=/absolute/path records them with perf
 # in the first three modes, and keeps the last round of each series.
 
-declare -A GATEWAY_PORT=([lictor]=28700 [Envoy]=28701 [nginx]=28702)
+declare -A GATEWAY_PORT=([lictor]=28700 [Envoy]=28701 [nginx]=28702 [HAProxy]=28703)
 # Further services use the following ports.
 GATEWAY_BACKEND_PORT=28710
 # The only route in gateway_config.py whose service has an instance.
@@ -47,7 +47,8 @@ gateway_start_mesh() { # GATEWAY-CONFIG-OPTION...
   gateway_pin_shell "$client_cores"
   python3 "$here/gateway_config.py" --agent-port "${HTTP_AGENT_PORT[lictor]}" \
     --backend-port "$GATEWAY_BACKEND_PORT" --body-bytes "$HTTP_BODY_BYTES" --lictor-port "${GATEWAY_PORT[lictor]}" \
-    --envoy-port "${GATEWAY_PORT[Envoy]}" --nginx-port "${GATEWAY_PORT[nginx]}" "$@"
+    --envoy-port "${GATEWAY_PORT[Envoy]}" --haproxy-port "${GATEWAY_PORT[HAProxy]}" \
+    --nginx-port "${GATEWAY_PORT[nginx]}" "$@"
   spawn nginx -p "$work" -e stderr -c backend.conf
   [[ $* == --sidecar ]] || wait_for listening "$GATEWAY_BACKEND_PORT"
 }
@@ -62,6 +63,7 @@ gateway_start() { # GATEWAY HOST PATH; waits until a request succeeds
     lictor) command=("$BIN/lictor-sidecar" --threads 1 --server "http://127.0.0.1:${HTTP_AGENT_PORT[lictor]}"
       --proxy-id gateway --log-level warn --drain 0s) ;;
     Envoy) command=("$ENVOY" --concurrency 1 -c gateway-envoy.json -l error --disable-hot-restart) ;;
+    HAProxy) command=(haproxy -db -f haproxy-gateway.cfg) ;;
     nginx) command=(nginx -p "$work" -e stderr -c gateway-nginx.conf) ;;
   esac
   spawn "${launcher[@]}" taskset -c "${all_cores##*,}" "${command[@]}"
@@ -182,9 +184,10 @@ gateway_check_settings() { # MODE...
   done
   for name in "${pairs[@]}"; do
     [ -n "${GATEWAY_PORT[$name]:-}" ] ||
-      { echo "Unknown gateway '$name' in GATEWAYS. Use lictor, Envoy or nginx." >&2; exit 2; }
+      { echo "Unknown gateway '$name' in GATEWAYS. Use lictor, Envoy, HAProxy or nginx." >&2; exit 2; }
   done
   [[ $all_cores == *,* ]] || { echo "Only one core is available. The benchmark needs two." >&2; exit 2; }
+  ! http_has_pair HAProxy || http_require haproxy
   http_require h2load nginx openssl curl taskset ${PROFILE_DIR:+perf}
 }
 
@@ -193,7 +196,7 @@ bench_gateway() {
   local pairs modes mode all_cores client_cores launcher=()
   local default_modes="http1 http2 connections latency downloads upload"
   local -A pids=() last_rate=()
-  read -ra pairs <<< "${GATEWAYS:-lictor Envoy nginx}"
+  read -ra pairs <<< "${GATEWAYS:-lictor Envoy HAProxy nginx}"
   [[ ${pairs[*]} != *lictor* ]] || default_modes+=" hosts paths"
   read -ra modes <<< "${MODES:-$default_modes}"
   all_cores=$(python3 -c 'import os; print(*sorted(os.sched_getaffinity(0)), sep=",")')

@@ -105,13 +105,15 @@ http_start_agents() { # HTTP-CONFIG-OPTION...
 }
 
 http_start_proxy() { # PAIR SERVICE
+  local command
   case $1 in
-    Envoy) spawn "$ENVOY" --concurrency 1 -c "envoy-$2.json" -l error --disable-hot-restart ;;
-    HAProxy) spawn haproxy -db -f "haproxy-$2.cfg" ;;
-    nginx) spawn nginx -p "$work" -e stderr -c "nginx-$2.conf" ;;
-    *) spawn "$(http_binaries "$1")/lictor-sidecar" --threads 1 \
-      --server "http://127.0.0.1:${HTTP_AGENT_PORT[$1]}" --sidecar-for "$2" --log-level error --drain 0s ;;
+    Envoy) command=("$ENVOY" --concurrency 1 -c "envoy-$2.json" -l error --disable-hot-restart) ;;
+    HAProxy) command=(haproxy -db -f "haproxy-$2.cfg") ;;
+    nginx) command=(nginx -p "$work" -e stderr -c "nginx-$2.conf") ;;
+    *) command=("$(http_binaries "$1")/lictor-sidecar" --threads 1
+      --server "http://127.0.0.1:${HTTP_AGENT_PORT[$1]}" --sidecar-for "$2" --log-level error --drain 0s) ;;
   esac
+  spawn "${launcher[@]}" "${command[@]}"
 }
 
 http_start_pairs() { # HTTP-CONFIG-OPTION...
@@ -224,14 +226,14 @@ http_mode_http1() {
   http_start_nginx
   http_start_pairs --protocol http
   http_warn_about_missing_headers
-  http_compare_throughput http1 HTTP/1.1
+  "$http_comparison" http1 HTTP/1.1
 }
 
 http_mode_http2() {
   local request_path=/body h2load_options=(-c 4 -m 16)
   http_start_nghttpd
   http_start_pairs --protocol http2
-  http_compare_throughput http2 HTTP/2
+  "$http_comparison" http2 HTTP/2
 }
 
 http_mode_grpc() {
@@ -239,7 +241,7 @@ http_mode_grpc() {
   local h2load_options=(-c 4 -m 16 -d request.grpc -H 'content-type: application/grpc' -H 'te: trailers')
   http_start_nghttpd --trailer 'grpc-status: 0'
   http_start_pairs --protocol grpc
-  http_compare_throughput grpc gRPC
+  "$http_comparison" grpc gRPC
 }
 
 http_paced_latency() { # PORT RATE [HTTP-LATENCY-OPTION...]; prints p50 and p99 in microseconds
@@ -362,12 +364,8 @@ http_check_settings() { # MODE...
   http_require h2load nghttpd nginx openssl ${PROFILE_DIR:+perf}
 }
 
-bench_http() {
-  local pairs modes mode default_pairs="lictor Envoy HAProxy nginx"
-  local -A pids=() last_rate=()
-  [ -z "${BEFORE:-}" ] || default_pairs="lictor before"
-  read -ra pairs <<< "${PAIRS:-$default_pairs}"
-  read -ra modes <<< "${MODES:-http1 http2 grpc latency routes memory idle}"
+http_run_modes() {
+  local mode
   http_check_settings "${modes[@]}"
   [ -z "${PROFILE_DIR:-}" ] || mkdir -p "$PROFILE_DIR"
   ! http_has_pair Envoy || find_envoy
@@ -380,4 +378,13 @@ bench_http() {
     stop_all
   done
   http_print_table
+}
+
+bench_http() {
+  local pairs modes default_pairs="lictor Envoy HAProxy nginx" launcher=() http_comparison=http_compare_throughput
+  local -A pids=() last_rate=()
+  [ -z "${BEFORE:-}" ] || default_pairs="lictor before"
+  read -ra pairs <<< "${PAIRS:-$default_pairs}"
+  read -ra modes <<< "${MODES:-http1 http2 grpc latency routes memory idle}"
+  http_run_modes
 }

@@ -1,7 +1,7 @@
-"""Gives lictor's API gateway, Envoy and nginx the same routes, certificate and backend.
+"""Gives lictor's API gateway, Envoy, HAProxy and nginx the same routes, certificate and backend.
 
 Reads public.pem and public.key from the current directory. Writes the mesh certificates,
-backend.conf, gateway-nginx.conf and gateway-envoy.json there.
+backend.conf, gateway-envoy.json, haproxy-gateway.cfg and gateway-nginx.conf there.
 """
 
 import argparse
@@ -18,6 +18,7 @@ from http_config import (
     socket_address,
     write_nginx_config,
 )
+from http_peers import write_haproxy_config
 
 GATEWAY = "gateway"
 CERTIFICATE_FILE = "public.pem"
@@ -130,8 +131,27 @@ def configure_envoy(agent: Agent, port: int, backend_port: int) -> None:
     config.write("gateway-envoy.json")
 
 
-def configure_nginx(agent: Agent, port: int, backend_port: int, connections: int) -> None:
-    write_leaf(agent, GATEWAY)
+def configure_haproxy(port: int, backend_port: int, connections: int) -> None:
+    for name in ("public", GATEWAY):
+        Path(f"{name}.both.pem").write_text(Path(f"{name}.pem").read_text() + Path(f"{name}.key").read_text())
+    routes = (f"{host}{prefix} {service}\n" for host in HOSTS for prefix, service in routes_of(host))
+    Path("routes.map").write_text("".join(routes))
+    # Like nginx, HAProxy cannot match a SPIFFE ID.
+    body = f"""
+        frontend public
+          bind {LOOPBACK}:{port} ssl crt public.both.pem alpn h2,http/1.1
+          http-request set-header x-forwarded-for %[src]
+          http-request set-header x-forwarded-proto https
+          http-request set-header x-request-id %[uuid]
+          http-request set-var(txn.path) path
+          use_backend %[req.hdr(host),field(1,:),lower,concat(,txn.path),map_beg(routes.map)]
+        backend {UNUSED_SERVICE}
+        backend {service_name(0)}
+          server instance {LOOPBACK}:{backend_port} ssl crt {GATEWAY}.both.pem verify none alpn http/1.1"""
+    write_haproxy_config(GATEWAY, body, connections)
+
+
+def configure_nginx(port: int, backend_port: int, connections: int) -> None:
     # nginx cannot match a SPIFFE ID, so it does not verify the backend. That saves no work per request.
     body = f"""
           ssl_certificate {CERTIFICATE_FILE};
@@ -159,7 +179,7 @@ def configure_nginx(agent: Agent, port: int, backend_port: int, connections: int
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("agent", "backend", "lictor", "envoy", "nginx"):
+    for name in ("agent", "backend", "lictor", "envoy", "haproxy", "nginx"):
         parser.add_argument(f"--{name}-port", type=int, required=True)
     parser.add_argument("--body-bytes", type=int, required=True)
     parser.add_argument("--services", type=int, default=1, help="number of backends, on consecutive ports")
@@ -180,7 +200,11 @@ def main() -> None:
     for number, host in enumerate(HOSTS):
         agent.request("PUT", "/v1/config", http_route(f"route-{number}", host, routes_of(host)))
     configure_envoy(agent, options.envoy_port, options.backend_port)
-    configure_nginx(agent, options.nginx_port, options.backend_port, MANY_CONNECTIONS if options.sidecar else 2000)
+    write_leaf(agent, GATEWAY)
+    connections = MANY_CONNECTIONS if options.sidecar else 2000
+    # HAProxy's limit counts only clients, and nginx's also counts backend connections.
+    configure_haproxy(options.haproxy_port, options.backend_port, connections // 2)
+    configure_nginx(options.nginx_port, options.backend_port, connections)
 
 
 if __name__ == "__main__":

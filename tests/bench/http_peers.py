@@ -41,11 +41,11 @@ def client_certificate_header(agent: Agent) -> str:
     return f'By={api["ServiceURI"]};Hash={digest};Cert="{encoded}";Chain="{encoded}";Subject="";URI={web["ServiceURI"]}'
 
 
-def write_haproxy_config(service: str, body: str) -> None:
+def write_haproxy_config(service: str, body: str, connections: int = 2000) -> None:
     Path(f"haproxy-{service}.cfg").write_text(f"""
         global
           nbthread 1
-          maxconn 2000
+          maxconn {connections}
           ssl-default-bind-options ssl-min-ver TLSv1.3
           ssl-default-bind-curves X25519
           ssl-default-bind-ciphersuites {CIPHER_SUITE}
