@@ -5,9 +5,9 @@ WORKDIR /src
 COPY . .
 # `lictor version` prints this. Pass --build-arg LICTOR_COMMIT="$(deploy/commit.sh)".
 ARG LICTOR_COMMIT
-RUN cargo build --release --locked -p lictor -p lictor-sidecar -p lictor-operator
+RUN rustup component add llvm-tools && deploy/optimize.sh
 RUN for name in lictor lictor-sidecar lictor-operator; do \
-      mkdir -p /$name && strip -o /$name/$name target/*/release/$name; \
+      mkdir -p /$name && strip -o /$name/$name target/*/dist/$name; \
     done && deploy/image-root.sh /lictor /lictor-home \
     && mkdir /lictor-link && ln -s lictor /lictor-link/consul
 

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Builds the images and writes them as docker archives: DIR/lictor.tar, lictor-sidecar.tar, lictor-operator.tar.
 #
-# usage: deploy/images.sh DIR        LICTOR_PROFILE=dev packs debug binaries (default release)
+# usage: deploy/images.sh DIR        LICTOR_PROFILE=dev packs debug binaries (default dist: see deploy/optimize.sh)
 #                                    LICTOR_BIN_DIR=DIR takes the programs in there instead of building them
 #                                    LICTOR_IMAGE_LAYOUT=minimal makes /consul the program (default consul)
 #
@@ -17,18 +17,20 @@ esac
 mkdir -p "$1"; out=$(realpath "$1")
 given=${LICTOR_BIN_DIR:+$(realpath "$LICTOR_BIN_DIR")}
 cd "$(dirname "$0")/.."
-profile=${LICTOR_PROFILE:-release}
+profile=${LICTOR_PROFILE:-dist}
 names="lictor lictor-sidecar lictor-operator"
 
 version=$(cargo pkgid -p lictor); version=${version##*[#@]}
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
 commit=$(deploy/commit.sh)
-if [[ -n $commit && $profile == release ]]; then export LICTOR_COMMIT=$commit; fi
+if [[ -n $commit && $profile =~ ^(dist|release)$ ]]; then export LICTOR_COMMIT=$commit; fi
+directory=$given
+[[ -n $given || $profile != dist ]] || directory=$(deploy/optimize.sh)
 # the whole workspace, so that nothing is compiled again that the tests have compiled
-[ -n "$given" ] || artifacts=$(cargo build --profile "$profile" --workspace --bins --message-format json-render-diagnostics)
+[ -n "$directory" ] || artifacts=$(cargo build --profile "$profile" --workspace --bins --message-format json-render-diagnostics)
 for name in $names; do
-  binary=$given/$name
-  [ -n "$given" ] || binary=$(jq -r --arg name "$name" 'select(.reason == "compiler-artifact" and .target.name == $name) | .executable // empty' <<< "$artifacts")
+  binary=$directory/$name
+  [ -n "$directory" ] || binary=$(jq -r --arg name "$name" 'select(.reason == "compiler-artifact" and .target.name == $name) | .executable // empty' <<< "$artifacts")
   mkdir -p "$work/$name"
   strip -o "$work/$name/$name" "$binary"
   ! readelf -l "$work/$name/$name" | grep -q INTERP || { echo "images.sh: $name is not a static executable" >&2; exit 1; }

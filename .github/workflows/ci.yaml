@@ -21,7 +21,7 @@ concurrency:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ inputs.mode == 'full' && 240 || 120 }}
+    timeout-minutes: ${{ inputs.mode == 'full' && 360 || 120 }}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5

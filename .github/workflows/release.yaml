@@ -23,7 +23,9 @@ jobs:
           - { arch: amd64, runner: ubuntu-24.04 }
           - { arch: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 60
+    timeout-minutes: 150
+    env:
+      LICTOR_REQUIRE_PGO: 1
     steps:
       - uses: actions/checkout@v4
       - name: Check that the tag matches the crate and the chart
@@ -33,6 +35,7 @@ jobs:
           grep -Fx "appVersion: ${GITHUB_REF_NAME#v}" charts/lictor/Chart.yaml
       - name: Build
         run: |
+          rustup component add llvm-tools
           deploy/zip.sh dist
           deploy/debian.sh dist
           docker buildx create --use
@@ -41,7 +44,7 @@ jobs:
             mv "$image" "dist/$(basename "$image" .tar)_${GITHUB_REF_NAME#v}_image_${{ matrix.arch }}.tar"
           done
       - name: Run the demo
-        run: cargo run --release -- demo --once
+        run: target/*/dist/lictor demo --once
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}

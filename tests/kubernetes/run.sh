@@ -5,7 +5,7 @@
 #        LICTOR_TEST_KUBECONFIG=FILE LICTOR_REGISTRY=REGISTRY [LICTOR_TOOLS_IMAGE=IMAGE] tests/kubernetes/run.sh
 #                                        on a disposable cluster that can pull REGISTRY/lictor:VERSION and so on
 #        LICTOR_KEEP=1                   leaves the cluster and what a failed step left in it
-#        LICTOR_PROFILE=dev              the profile of the images: dev, quick (default) or release
+#        LICTOR_PROFILE=dev              the profile of the images: dev, quick (default), release or dist
 #        LICTOR_TEST_FULL=1              adds the slow steps; see suite/steps.rs
 #        LICTOR_STEPS='NAME...'          runs only these steps, on the cluster of LICTOR_TEST_KUBECONFIG; see suite/main.rs
 # Arguments are the test program's: drills.sh names another test.
