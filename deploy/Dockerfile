@@ -5,9 +5,12 @@ WORKDIR /src
 COPY . .
 # `lictor version` prints this. Pass --build-arg LICTOR_COMMIT="$(deploy/commit.sh)".
 ARG LICTOR_COMMIT
-RUN rustup component add llvm-tools && deploy/optimize.sh
+# `release` builds much faster, without link-time and profile-guided optimization.
+ARG LICTOR_PROFILE=dist
+RUN if [ "$LICTOR_PROFILE" = dist ]; then rustup component add llvm-tools && deploy/optimize.sh; \
+    else cargo build --profile "$LICTOR_PROFILE" --locked -p lictor -p lictor-sidecar -p lictor-operator; fi
 RUN for name in lictor lictor-sidecar lictor-operator; do \
-      mkdir -p /$name && strip -o /$name/$name target/*/dist/$name; \
+      mkdir -p /$name && strip -o /$name/$name target/*/$LICTOR_PROFILE/$name; \
     done && deploy/image-root.sh /lictor /lictor-home \
     && mkdir /lictor-link && ln -s lictor /lictor-link/consul
 

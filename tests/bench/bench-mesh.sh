@@ -60,7 +60,7 @@ mesh_measure() {
   begun=$SECONDS
   if timeout 120 "$here/mesh_config.py" "${mesh_hosts[0]}:8500" "$2" "$4" > plan.json; then
     printf 'Registration of the mesh\t%d s\n' $((SECONDS - begun))
-    "$BIN/mesh-load" plan.json consul-agent-ca.pem "$3" "${servers[@]}" || mesh_status=1
+    "$LOAD_BIN/mesh-load" plan.json consul-agent-ca.pem "$3" "${servers[@]}" || mesh_status=1
   else
     printf 'Registration of the mesh\tfailed, or not within 120 s\n'
     mesh_status=1

@@ -6,8 +6,8 @@
 #   idle      memory of 4,000 connections that have nothing to do
 #   stalled   memory when 200 downloads are not read any more
 #   hole      new connections while one of two instances swallows every packet
-pumped() { spawn "$BIN/pump" serve 127.0.0.1:28030; front 28030 ours "${peers[@]}"; }
-load() { "$BIN/pump" "$2" "127.0.0.1:$1" "${@:3}"; } # PORT connections|resets|trips CLIENTS BYTES RATE SECONDS
+pumped() { spawn "$LOAD_BIN/pump" serve 127.0.0.1:28030; front 28030 ours "${peers[@]}"; }
+load() { "$LOAD_BIN/pump" "$2" "127.0.0.1:$1" "${@:3}"; } # PORT connections|resets|trips CLIENTS BYTES RATE SECONDS
 part() { awk "BEGIN { print $SECONDS_EACH / $1 }"; }
 show_load() { # NAME
   show "$1/s"
@@ -55,7 +55,7 @@ memory() {
 # hold PORT CONNECTIONS BYTES: opens them, reads one byte of an answer of BYTES from each, and leaves them as they are
 hold() {
   rm -f held
-  "$BIN/pump" hold "127.0.0.1:$1" "$2" "$3" > held & started+=($!)
+  "$LOAD_BIN/pump" hold "127.0.0.1:$1" "$2" "$3" > held & started+=($!)
   wait_for test -s held
 }
 sidecar_idle() {

@@ -90,8 +90,8 @@ pair_HAProxy() {
   for config in "$3" "$2"; do spawn haproxy -db -f "$config.cfg"; done
 }
 pair_relay() {
-  spawn "$BIN/pump" relay "127.0.0.1:$3" "127.0.0.1:$1"
-  spawn "$BIN/pump" relay "127.0.0.1:$2" "$4"
+  spawn "$LOAD_BIN/pump" relay "127.0.0.1:$3" "127.0.0.1:$1"
+  spawn "$LOAD_BIN/pump" relay "127.0.0.1:$2" "$4"
 }
 listening() { ss -Hltn "sport = :$1" | grep -q .; }
 # front APP-PORT PAIR...: puts pairs of proxies before an application and waits until all listen. They are `pairs` then, with port[] and

@@ -21,5 +21,5 @@ bench_traffic() {
   wait_for curl -sf "$address/v1/agent/ready"
   curl -sSf -X PUT -o /dev/null "$address/v1/config" \
     -d '{"Kind":"proxy-defaults","Name":"global","Config":{"protocol":"http"}}'
-  "$BIN/traffic-load" "$address" "${started[-1]}" "$sidecars" "${SERVICES:-500}" "${PHASE_SECONDS:-60}"
+  "$LOAD_BIN/traffic-load" "$address" "${started[-1]}" "$sidecars" "${SERVICES:-500}" "${PHASE_SECONDS:-60}"
 }

@@ -3,6 +3,7 @@
 #
 # usage: tests/bench/run.sh [dns|kv|memory|sidecar|http|cost|gateway|mesh-gateway|cluster|pool|acl|login|register|restore|scale|recovery|views|template|surface|traffic|mesh|xds|replication|datacenters|health|churn|revocation|audit]...
 #        ROUNDS=5 SECONDS_EACH=5 BIN=directory of built binaries (or LICTOR_BIN_DIR)
+#        LOAD_BIN=directory of pump, mesh-load and traffic-load, if BIN lacks them
 #        BEFORE=directory of other binaries tests/bench/run.sh builds trios sidecar register http mesh      two builds of lictor side by side
 #        MODES="cps rr" tests/bench/run.sh sidecar      some of its figures, of those in bench-sidecar.sh and bench-pump.sh; all of them
 #        take about 2.5 minutes with ROUNDS=3 SECONDS_EACH=2
@@ -35,7 +36,7 @@ if [ -z "${BIN:-}" ]; then
   cargo build --quiet --release -p lictor -p lictor-sidecar -p lictor-tests
   BIN=${CARGO_TARGET_DIR:-target}/$(rustc -vV | sed -n 's/^host: //p')/release
 fi
-BIN=$(realpath "$BIN")
+BIN=$(realpath "$BIN") LOAD_BIN=$(realpath "${LOAD_BIN:-$BIN}")
 [ $# -gt 0 ] || set -- dns kv memory sidecar cluster pool
 for file in "$here"/bench-*.sh; do . "$file"; done
 # In a network of its own: the host's congestion control decides what loopback carries (bbr paces it), and ports are free.
@@ -46,7 +47,7 @@ if [ -z "${IN_NETWORK:-}" ]; then
   [[ " $* " != *[\ -]"gateway "* || ${GATEWAYS:-Envoy} != *Envoy* ]] || find_envoy
   [[ " $* " != *" template "* ]] || find_consul_template
   [[ " $* " != *" health "* ]] || prepare_health
-  export IN_NETWORK=yes BIN BEFORE ENVOY ROUNDS SECONDS_EACH PYTHONDONTWRITEBYTECODE=yes
+  export IN_NETWORK=yes BIN LOAD_BIN BEFORE ENVOY ROUNDS SECONDS_EACH PYTHONDONTWRITEBYTECODE=yes
   exec unshare --net "$BASH" "$here/run.sh" "$@"
 fi
 ip link set lo up

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests panic on unexpected errors")]
 
 mod ci;
+mod optimize;
 mod sandbox;
 mod workspace;
 

@@ -337,15 +337,36 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn reading_a_short_response_does_not_wake_the_task() {
+    async fn connect() -> (Box<Http1Connection>, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let socket = Socket::Application(TcpStream::connect(address).await.unwrap());
-        let (mut application, _) = listener.accept().await.unwrap();
         let (generation, drain) = (Arc::new(()), Drain::default());
         let origin = ConnectionOrigin { address, generation, pool: Weak::new(), drain };
-        let connection = Http1Connection::new(socket, origin);
+        (Http1Connection::new(socket, origin), listener.accept().await.unwrap().0)
+    }
+
+    #[tokio::test]
+    async fn pooled_connection_notices_its_close() {
+        for has_buffers in [false, true] {
+            let (mut connection, application) = connect().await;
+            if has_buffers {
+                connection.activate();
+            }
+            assert!(connection.is_idle() && connection.is_still_idle());
+            drop(application);
+            let closing = async {
+                while connection.is_still_idle() {
+                    tokio::task::yield_now().await;
+                }
+            };
+            timeout(Duration::from_secs(20), closing).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn reading_a_short_response_does_not_wake_the_task() {
+        let (connection, mut application) = connect().await;
         let upload = ClientBody::new(IncomingBody::Ended, || unreachable!());
         let mut sending = pin!(connection.send(Request::new(upload.begin_attempt().unwrap())));
 

@@ -245,3 +245,58 @@ impl Http2Stream {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Weak;
+
+    use lictor_sidecar_base::drain::Drain;
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::{TcpListener, TcpStream},
+    };
+
+    use super::*;
+    use crate::request_body::ClientBody;
+
+    const EMPTY_SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    const HEADERS: u8 = 1;
+
+    async fn next_header_block_length(server: &mut TcpStream) -> usize {
+        loop {
+            let mut frame = [0; 9];
+            server.read_exact(&mut frame).await.unwrap();
+            let length = u32::from_be_bytes([0, frame[0], frame[1], frame[2]]) as usize;
+            server.read_exact(&mut vec![0; length]).await.unwrap();
+            if frame[3] == HEADERS {
+                return length;
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn request_ids_do_not_evict_a_repeated_header() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let socket = Socket::Application(TcpStream::connect(address).await.unwrap());
+        let (mut server, _) = listener.accept().await.unwrap();
+        server.write_all(&EMPTY_SETTINGS).await.unwrap();
+        let (generation, drain) = (Arc::new(()), Drain::default());
+        let origin = ConnectionOrigin { address, generation, pool: Weak::new(), drain };
+        let connection = Http2Connection::open(socket, origin, Duration::from_secs(20)).await;
+        let connection = connection.unwrap();
+        server.read_exact(&mut [0; 24]).await.unwrap();
+
+        let upload = ClientBody::new(IncomingBody::Ended, || unreachable!());
+        for number in 0..80 {
+            let request = Request::get("http://api/")
+                .header("x-forwarded-client-cert", "a".repeat(2000))
+                .header("x-request-id", format!("{number:036}"))
+                .body(upload.begin_attempt().unwrap());
+            let _response = Arc::clone(&connection).send(request.unwrap());
+            let length = next_header_block_length(&mut server).await;
+            // Only the ID is spelled out. Its name comes from the table.
+            assert!(number == 0 || length < 36, "request {number} has {length} bytes");
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! `deploy/optimize.sh` on a small workspace, and its training workload on the real programs.
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    process::{Command, Output},
+};
+
+use harness::{binary::binary, deadline};
+use tempfile::TempDir;
+
+use crate::repository_file;
+
+const WORKSPACE: &str = "[workspace]\nresolver = '3'\nmembers = ['lictor*']\n\
+    [profile.dist]\ninherits = 'release'\nlto = 'fat'\n";
+const TRAINING: &str = "import subprocess, sys\n\
+    subprocess.run(sys.argv[1] + '/lictor-sidecar', check=True)\n";
+const PROGRAM: &str = r#"fn main() { print!("first"); }"#;
+
+struct Workspace(TempDir);
+
+impl Workspace {
+    fn new() -> Self {
+        let workspace = Self(tempfile::tempdir().unwrap());
+        for file in ["deploy/optimize.sh", ".cargo/config.toml"] {
+            workspace.write(file, &fs::read_to_string(repository_file(file)).unwrap());
+        }
+        workspace.write("Cargo.toml", WORKSPACE);
+        workspace.write("deploy/training/__main__.py", TRAINING);
+        for name in ["lictor", "lictor-sidecar", "lictor-operator"] {
+            let manifest = format!("[package]\nname = '{name}'\nedition = '2024'\n");
+            workspace.write(&format!("{name}/Cargo.toml"), &manifest);
+            workspace.write(&format!("{name}/src/main.rs"), PROGRAM);
+        }
+        let mut lock = Command::new("cargo");
+        lock.args(["generate-lockfile", "--offline"]).current_dir(&workspace.0);
+        assert!(deadline::output(&mut lock).unwrap().status.success());
+        workspace
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        let path = self.0.path().join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+
+    /// Returns the output of the built sidecar and the script's log, or the log after a failure.
+    fn optimize(&self, variables: &[(&str, &str)]) -> Result<(String, String), String> {
+        let mut script = Command::new("bash");
+        script.args(["deploy/optimize.sh", "lictor-sidecar"]).current_dir(&self.0);
+        for name in ["CARGO_TARGET_DIR", "CARGO_ENCODED_RUSTFLAGS", "LICTOR_REQUIRE_PGO"] {
+            script.env_remove(name);
+        }
+        script.env("CARGO_TERM_VERBOSE", "true").envs(variables.iter().copied());
+        let Output { status, stdout, stderr } = deadline::output(&mut script).unwrap();
+        let [directory, log] = [stdout, stderr].map(|text| String::from_utf8(text).unwrap());
+        if !status.success() {
+            return Err(log);
+        }
+        let raw_profile = self.0.path().join("unexpected.profraw");
+        let mut sidecar = Command::new(Path::new(directory.trim_end()).join("lictor-sidecar"));
+        let output = deadline::output(sidecar.env("LLVM_PROFILE_FILE", &raw_profile)).unwrap();
+        assert!(!raw_profile.exists(), "the result is instrumented");
+        Ok((String::from_utf8(output.stdout).unwrap(), log))
+    }
+}
+
+#[test]
+#[ignore = "needs python3, and micromamba or llvm-profdata"]
+fn profile_is_used_and_follows_the_source() {
+    let workspace = Workspace::new();
+    let (printed, log) = workspace.optimize(&[]).unwrap();
+    assert_eq!(printed, "first");
+    let compilation = log.lines().find(|line| line.contains("-Cprofile-use=")).expect(&log);
+    assert!(compilation.contains("+crt-static") && compilation.contains("lto=fat"), "{log}");
+
+    let (_, log) = workspace.optimize(&[]).unwrap();
+    assert!(!log.contains("recording the profile") && !log.contains("Compiling"), "{log}");
+
+    workspace.write("lictor-sidecar/src/main.rs", &PROGRAM.replace("first", "second"));
+    let (printed, log) = workspace.optimize(&[]).unwrap();
+    assert!(printed == "second" && log.contains("recording the profile"), "{printed} {log}");
+
+    workspace.write("deploy/training/__main__.py", "raise SystemExit('a phase failed')");
+    let log = workspace.optimize(&[]).unwrap_err();
+    assert!(log.contains("a phase failed") && !log.contains("building with the profile"), "{log}");
+}
+
+#[test]
+fn missing_tool_gives_a_warning_unless_the_profile_is_required() {
+    let workspace = Workspace::new();
+    workspace.write("bin/python3", "#!/bin/sh\nexit 127");
+    let path = format!("{}/bin:{}", workspace.0.path().display(), std::env::var("PATH").unwrap());
+    let log = workspace.optimize(&[("PATH", &path), ("LICTOR_REQUIRE_PGO", "1")]).unwrap_err();
+    assert!(log.contains("LICTOR_REQUIRE_PGO is set; install Python"), "{log}");
+
+    let (printed, log) = workspace.optimize(&[("PATH", &path)]).unwrap();
+    assert_eq!(printed, "first");
+    assert!(log.contains("warning: building without profile-guided optimization"), "{log}");
+    assert!(log.contains("lto=fat") && !log.contains("-Cprofile-"), "{log}");
+}
+
+#[test]
+fn unusable_settings_are_refused() {
+    let workspace = Workspace::new();
+    for (name, value, error) in [
+        ("RUSTFLAGS", "-Cdebuginfo=1", "unset RUSTFLAGS;"),
+        ("LLVM_PROFDATA", "/bin/true", "LLVM_PROFDATA is '/bin/true'; use"),
+    ] {
+        let log = workspace.optimize(&[(name, value)]).unwrap_err();
+        assert!(log.contains(error), "{log}");
+    }
+}
+
+#[test]
+#[ignore = "needs python3"]
+fn training_passes_every_phase() {
+    let mut training = Command::new("python3");
+    training.arg("-B").arg(repository_file("deploy/training"));
+    training.arg(binary("lictor").parent().unwrap()).args(["--scale", "0.01"]);
+    let output = deadline::output(&mut training).unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
