@@ -49,16 +49,17 @@ find_profdata() {
 
 # A profile finds functions by their symbols. Symbols depend on the Cargo profile and on the enabled
 # features, so both builds select the same profile and packages.
-build() { # TARGET-DIRECTORY RUSTC-FLAG PROGRAM...
-  local names=("${@:3}")
-  cargo build --locked --profile dist --target-dir "$1" --config "target.'cfg(all())'.rustflags=[${2:+\"$2\"}]" \
-    -p lictor -p lictor-sidecar -p lictor-operator "${names[@]/#/--bin=}" >&2
+build() { # CARGO-OPTION...
+  cargo build --locked --profile dist -p lictor -p lictor-sidecar -p lictor-operator "$@" >&2
 }
 
 record_profile() { # PROFDATA
   local instrumented=$target/pgo/$host/dist raw=$target/pgo/raw
   say "building the instrumented programs"
-  build "$target/pgo" -Cprofile-generate lictor lictor-sidecar
+  # Instrumentation keeps all unused functions. With them, LTO of the agent takes about 9 GB of memory,
+  # and a static link lacks versioned symbols of glibc. RUSTFLAGS replaces the flag for static linking.
+  RUSTFLAGS="-Cprofile-generate -Clto=off -Clinker-plugin-lto=no -Cembed-bitcode=no" \
+    build --target-dir "$target/pgo" --bin lictor --bin lictor-sidecar
   if [[ -f $profile && -z $(find "$instrumented"/lictor{,-sidecar} deploy/training/*.py -newer "$profile") ]]; then
     return
   fi
@@ -82,10 +83,10 @@ fi
 if [[ -v remedy ]]; then
   [ -z "${LICTOR_REQUIRE_PGO:-}" ] || fail "LICTOR_REQUIRE_PGO is set; $remedy"
   say "warning: building without profile-guided optimization, so the programs are slower; $remedy"
-  build "$target" "" "${programs[@]}"
+  build "${programs[@]/#/--bin=}"
 else
   record_profile "$profdata"
   say "building with the profile"
-  build "$target" "-Cprofile-use=$profile" "${programs[@]}"
+  build --config "target.'cfg(all())'.rustflags=[\"-Cprofile-use=$profile\"]" "${programs[@]/#/--bin=}"
 fi
 echo "$target/$host/dist"

@@ -16,7 +16,9 @@ const WORKSPACE: &str = "[workspace]\nresolver = '3'\nmembers = ['lictor*']\n\
     [profile.dist]\ninherits = 'release'\nlto = 'fat'\n";
 const TRAINING: &str = "import subprocess, sys\n\
     subprocess.run(sys.argv[1] + '/lictor-sidecar', check=True)\n";
-const PROGRAM: &str = r#"fn main() { print!("first"); }"#;
+/// A type's ID changes whenever the symbols of its crate do.
+const PROGRAM: &str =
+    r#"struct Own; fn main() { println!("first {:?}", std::any::TypeId::of::<Own>()); }"#;
 
 struct Workspace(TempDir);
 
@@ -72,7 +74,10 @@ impl Workspace {
 fn profile_is_used_and_follows_the_source() {
     let workspace = Workspace::new();
     let (printed, log) = workspace.optimize(&[]).unwrap();
-    assert_eq!(printed, "first");
+    assert!(
+        printed.starts_with("first") && log.contains(&printed),
+        "other symbols: {printed}{log}"
+    );
     let compilation = log.lines().find(|line| line.contains("-Cprofile-use=")).expect(&log);
     assert!(compilation.contains("+crt-static") && compilation.contains("lto=fat"), "{log}");
 
@@ -81,7 +86,10 @@ fn profile_is_used_and_follows_the_source() {
 
     workspace.write("lictor-sidecar/src/main.rs", &PROGRAM.replace("first", "second"));
     let (printed, log) = workspace.optimize(&[]).unwrap();
-    assert!(printed == "second" && log.contains("recording the profile"), "{printed} {log}");
+    assert!(
+        printed.starts_with("second") && log.contains("recording the profile"),
+        "{printed} {log}"
+    );
 
     workspace.write("deploy/training/__main__.py", "raise SystemExit('a phase failed')");
     let log = workspace.optimize(&[]).unwrap_err();
@@ -97,7 +105,7 @@ fn missing_tool_gives_a_warning_unless_the_profile_is_required() {
     assert!(log.contains("LICTOR_REQUIRE_PGO is set; install Python"), "{log}");
 
     let (printed, log) = workspace.optimize(&[("PATH", &path)]).unwrap();
-    assert_eq!(printed, "first");
+    assert!(printed.starts_with("first"), "{printed}");
     assert!(log.contains("warning: building without profile-guided optimization"), "{log}");
     assert!(log.contains("lto=fat") && !log.contains("-Cprofile-"), "{log}");
 }
