@@ -45,7 +45,8 @@ jobs:
             mv "$image" "dist/$(basename "$image" .tar)_${GITHUB_REF_NAME#v}_image_${{ matrix.arch }}.tar"
           done
       - name: Run the demo
-        run: target/*/dist/lictor demo --once
+        run: |
+          "target/$(rustc --print host-tuple)/dist/lictor" demo --once
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}
