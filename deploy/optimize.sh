@@ -56,7 +56,7 @@ build() { # CARGO-OPTION...
 record_profile() { # PROFDATA
   local instrumented=$target/pgo/$host/dist raw=$target/pgo/raw
   say "building the instrumented programs"
-  # Instrumentation keeps all unused functions. With them, LTO of the agent takes about 9 GB of memory,
+  # Instrumentation keeps all unused functions. With them, LTO of the agent takes over 8 GB of memory,
   # and a static link lacks versioned symbols of glibc. RUSTFLAGS replaces the flag for static linking.
   RUSTFLAGS="-Cprofile-generate -Clto=off -Clinker-plugin-lto=no -Cembed-bitcode=no" \
     build --target-dir "$target/pgo" --bin lictor --bin lictor-sidecar
