@@ -5,8 +5,7 @@ start_build() { # NAME BIN PORT
   spawn "$2/lictor" agent -server -bootstrap-expect 1 -node node1 -bind 127.0.0.1 -data-dir "$work/data-$1" -log-level error \
     -http-port "$3" -dns-port $(($3 + 1)) -grpc-port -1 -grpc-tls-port -1 -serf-lan-port $(($3 + 2)) -server-port $(($3 + 3)) -serf-wan-port -1
   pids[$1]=${started[-1]}
-  wait_for curl -sf "localhost:$3/v1/agent/ready"
-  curl -sf -X PUT -d "$(head -c 192 /dev/zero | base64 -w0)" "localhost:$3/v1/kv/get" > /dev/null
+  wait_for curl -sf -X PUT -d "$(head -c 192 /dev/zero | base64 -w0)" "localhost:$3/v1/kv/get"
   for i in $(seq 50); do
     curl -sf -X PUT -d "{\"ID\":\"web$i\",\"Name\":\"web\",\"Address\":\"10.0.0.$i\",\"Port\":80,\"Check\":{\"TTL\":\"1h\",\"Status\":\"passing\"}}" \
       "localhost:$3/v1/agent/service/register"
@@ -30,8 +29,7 @@ http_rounds() {
 }
 bench_builds() {
   local -A pids=() port=([ours]=28500 [peer]=28700)
-  local mode
-  PEER=before
+  local mode PEER=${PEER:-before}
   start_build ours "$BIN" 28500; start_build peer "$BEFORE" 28700
   cat > put.lua <<C
 function request() n = ((n or 0) + 1) % 1000; return wrk.format("PUT", "/v1/kv/bench/" .. n, {}, string.rep("x", 256) .. os.clock()) end

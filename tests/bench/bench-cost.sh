@@ -58,6 +58,7 @@ bench_cost() {
   for mode in "${modes[@]}"; do
     [[ $mode =~ ^(http1|http2|grpc)$ ]] || { echo "Unknown mode '$mode'. Use http1, http2 or grpc." >&2; exit 2; }
   done
+  [ -z "${PAIRS:-}" ] || { echo "Unset PAIRS. 'cost' compares only builds of lictor; use BEFORE=DIR." >&2; exit 2; }
   http_require valgrind vgdb
   http_run_modes
 }

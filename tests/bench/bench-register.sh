@@ -2,7 +2,6 @@
 # registered over HTTP, and how long it takes from the start of an agent with a definition file for each. With BEFORE two builds
 # alternate; wanted is 20 times the rate of commit f4d6c53, so flags and keys are only those that it knows.
 #   SERVICES=2000, at most 4096, which is what an agent takes over HTTP (limits.max_checks)
-#   BEFORE=DIR may have Consul under the name of lictor
 register_agent() { # BIN NODE ADDRESS [FLAG]...
   spawn "$1/lictor" agent -node "$2" -bind "$3" -client "$3" -data-dir "$data/$2" -log-level error "${@:4}"
 }
@@ -20,8 +19,9 @@ register_round() { # WHO BIN
   stop_all
 }
 bench_register() {
-  local SERVICES=${SERVICES:-2000} PEER=before i
+  local SERVICES=${SERVICES:-2000} PEER=${PEER:-before} i
   mkdir services
+  rm -f ours.* peer.*
   for i in $(seq "$SERVICES"); do
     echo "{\"service\":{\"name\":\"file$i\",\"port\":80,\"check\":{\"ttl\":\"1h\",\"status\":\"passing\"}}}" > "services/$i.json"
   done

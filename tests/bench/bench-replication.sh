@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154 # run.sh sources this file and sets the variables
 # Replication of a new intention to a secondary datacenter, with 10,000 intentions stored, in lictor and in Consul. Each has two
 # datacenters of three servers, without ACLs or TLS. A veth pair without delay connects the datacenters. Needs nft.
-#   CONSUL=path of the program, by default the one that the tests in tests/compat install
+#   CONSUL=PATH, as in bench-consul.sh
 #   MODES="spread single"      1,000 destinations with 10 sources each, and one destination with 10,000 sources
 
 # Starts dcN on SUBNET.N1 to SUBNET.N3, in the network namespace of the process PID.
@@ -27,13 +27,6 @@ replication_link() {
   nsenter --net --target "$secondary" sh -c 'ip link set lo up && ip link set wan up'
 }
 
-# Prints the path of the Consul program.
-replication_consul() {
-  local consul=${CONSUL:-${XDG_CACHE_HOME:-$HOME/.cache}/lictor/clients/consul-1.7.3/bin/consul}
-  [ -x "$consul" ] || { echo "no Consul at $consul; set CONSUL" >&2; return 1; }
-  echo "$consul"
-}
-
 # Prints the address of a follower in dcN.
 replication_follower() { # SUBNET N
   if [ "$(leader_of "$1.${2}1:8500")" = "$1.${2}1" ]; then echo "$1.${2}2"; else echo "$1.${2}1"; fi
@@ -48,17 +41,16 @@ replication_sidecar() { # AGENT-ADDRESS PID
 }
 
 bench_replication() {
-  local ours=10.1.0 peer=10.2.0 consul shape secondary subnet follower
-  consul=$(replication_consul)
+  local ours=10.1.0 peer=10.2.0 shape secondary subnet follower
   for shape in ${MODES:-spread single}; do
     replication_link
     replication_servers "$BIN/lictor" $ours 1 $$
-    replication_servers "$consul" $peer 1 $$
+    replication_servers "$CONSUL" $peer 1 $$
     for subnet in $ours $peer; do wait_for curl -sf -X PUT "$subnet.11:8500/v1/kv/ready"; done
-    # Before dc2 starts, because Consul's secondary fetches all intentions after each change.
+    # Before dc2 starts, because Consul's secondary fetches all entries after each change.
     python3 "$here/replication.py" "$shape" fill --lictor "$(leader_of $ours.11:8500)" --consul "$(leader_of $peer.11:8500)"
     replication_servers "$BIN/lictor" $ours 2 "$secondary"
-    replication_servers "$consul" $peer 2 "$secondary"
+    replication_servers "$CONSUL" $peer 2 "$secondary"
     for subnet in $ours $peer; do wait_for curl -sf -X PUT "$subnet.21:8500/v1/kv/ready"; done
     follower=$(replication_follower $ours 2)
     replication_sidecar "$follower" "$secondary"

@@ -124,7 +124,7 @@ class Federation:
 
         watch()
         start = time.perf_counter()
-        self.primary.send("POST", INTENTIONS_PATH, intention(source, DESTINATION, "deny"))
+        self.primary.send("PUT", exact_path(source), {"Action": "deny"})
         wait_until(is_replicated, f"the intention of {source} on {self.secondary.address}")
         elapsed = time.perf_counter() - start
         self.primary.receive()
@@ -160,7 +160,7 @@ class Caller:
             return False
 
     def time_denial(self) -> float:
-        path = f"{INTENTIONS_PATH}/exact?source=caller&destination={DESTINATION}"
+        path = exact_path("caller")
         self.primary.request("PUT", path, {"Action": "allow"})
         wait_until(self.is_allowed, "the sidecar to accept a connection")
         # Lets the other servers finish the previous change.
@@ -181,21 +181,14 @@ def wait_until(condition: Callable[[], bool], what: str) -> None:
         time.sleep(0.001)
 
 
-def intention(source: str, destination: str, action: str) -> dict[str, str]:
-    return {"SourceName": source, "DestinationName": destination, "SourceType": "consul", "Action": action}
+def exact_path(source: str) -> str:
+    return f"{INTENTIONS_PATH}/exact?source={source}&destination={DESTINATION}"
 
 
-def fill_lictor(leader: str, destinations: int) -> None:
+def fill(leader: str, destinations: int) -> None:
     sources = [{"Name": f"source-{number}", "Action": "allow"} for number in range(INTENTIONS // destinations)]
     entries = [{"Kind": "service-intentions", "Name": f"destination-{number}", "Sources": sources} for number in range(destinations)]
     write_all(leader, "PUT", "/v1/config", entries)
-
-
-def fill_consul(leader: str, destinations: int) -> None:
-    """Writes single intentions, because Consul 1.7 has no service-intentions entries."""
-    pairs = (divmod(number, destinations) for number in range(INTENTIONS))
-    bodies = [intention(f"source-{source}", f"destination-{destination}", "allow") for source, destination in pairs]
-    write_all(leader, "POST", INTENTIONS_PATH, bodies)
 
 
 def write_all(address: str, method: str, path: str, bodies: list[Any]) -> None:
@@ -269,8 +262,8 @@ def main() -> None:
 
     destinations = DESTINATIONS[options.shape]
     if options.command == "fill":
-        fill_lictor(options.lictor, destinations)
-        fill_consul(options.consul, destinations)
+        fill(options.lictor, destinations)
+        fill(options.consul, destinations)
         return
     rows = measure(Federation(*options.lictor), Federation(*options.consul), options.rounds, options.seconds)
     shape = f"{destinations:,} × {INTENTIONS // destinations:,} intentions"
