@@ -5,8 +5,8 @@ WORKDIR /src
 COPY . .
 # `lictor version` prints this. Pass --build-arg LICTOR_COMMIT="$(deploy/commit.sh)".
 ARG LICTOR_COMMIT
-# `dist` adds link-time and profile-guided optimization, and takes much longer.
-ARG LICTOR_PROFILE=release
+# `release` omits link-time and profile-guided optimization, and builds much faster.
+ARG LICTOR_PROFILE=dist
 RUN if [ "$LICTOR_PROFILE" = dist ]; then rustup component add llvm-tools && deploy/optimize.sh; \
     else cargo build --profile "$LICTOR_PROFILE" --locked -p lictor -p lictor-sidecar -p lictor-operator; fi
 RUN for name in lictor lictor-sidecar lictor-operator; do \

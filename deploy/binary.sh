@@ -2,13 +2,13 @@
 # Puts the programs that packages hold into DIR: lictor and lictor-sidecar, stripped, for this machine's architecture.
 #
 # usage: deploy/binary.sh DIR        LICTOR_BIN_DIR=DIR takes the programs in there instead of building them
-#                                    LICTOR_PROFILE=dev takes debug binaries, and dist those of deploy/optimize.sh (default release)
+#                                    LICTOR_PROFILE=release or dev builds faster than the default, dist (deploy/optimize.sh)
 set -euo pipefail
 [ $# = 1 ] || { sed -n '4,5s/^# //p' "$0" >&2; exit 2; }
 out=$(realpath -m "$1")
 given=${LICTOR_BIN_DIR:+$(realpath "$LICTOR_BIN_DIR")}
 cd "$(dirname "$0")/.."
-profile=${LICTOR_PROFILE:-release}
+profile=${LICTOR_PROFILE:-dist}
 
 # Only dist and release builds record the commit, so that a new commit rebuilds nothing else.
 commit=$(deploy/commit.sh)

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Builds the images and writes them as docker archives: DIR/lictor.tar, lictor-sidecar.tar, lictor-operator.tar.
 #
-# usage: deploy/images.sh DIR        LICTOR_PROFILE=dev packs debug binaries, and dist those of deploy/optimize.sh (default release)
+# usage: deploy/images.sh DIR        LICTOR_PROFILE=release or dev builds faster than the default, dist (deploy/optimize.sh)
 #                                    LICTOR_BIN_DIR=DIR takes the programs in there instead of building them
 #                                    LICTOR_IMAGE_LAYOUT=minimal makes /consul the program (default consul)
 #
@@ -17,7 +17,7 @@ esac
 mkdir -p "$1"; out=$(realpath "$1")
 given=${LICTOR_BIN_DIR:+$(realpath "$LICTOR_BIN_DIR")}
 cd "$(dirname "$0")/.."
-profile=${LICTOR_PROFILE:-release}
+profile=${LICTOR_PROFILE:-dist}
 names="lictor lictor-sidecar lictor-operator"
 
 version=$(cargo pkgid -p lictor); version=${version##*[#@]}

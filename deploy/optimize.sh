@@ -55,17 +55,21 @@ build() { # CARGO-OPTION...
 
 record_profile() { # PROFDATA
   local instrumented=$target/pgo/$host/dist raw=$target/pgo/raw
-  say "building the instrumented programs"
+  say "building the instrumented programs; for a faster build of packages or images, set LICTOR_PROFILE=release"
   # Instrumentation keeps all unused functions. With them, LTO of the agent takes over 8 GB of memory,
   # and a static link lacks versioned symbols of glibc. RUSTFLAGS replaces the flag for static linking.
-  RUSTFLAGS="-Cprofile-generate -Clto=off -Clinker-plugin-lto=no -Cembed-bitcode=no" \
-    build --target-dir "$target/pgo" --bin lictor --bin lictor-sidecar
+  (
+    unset LICTOR_COMMIT # A new profile recompiles every crate, so a commit alone must not cause one.
+    RUSTFLAGS="-Cprofile-generate -Clto=off -Clinker-plugin-lto=no -Cembed-bitcode=no" \
+      build --target-dir "$target/pgo" --bin lictor --bin lictor-sidecar
+  )
   if [[ -f $profile && -z $(find "$instrumented"/lictor{,-sidecar} deploy/training/*.py -newer "$profile") ]]; then
     return
   fi
   say "recording the profile"
   rm -rf "$raw"
-  LLVM_PROFILE_FILE=$raw/%m.profraw python3 -B deploy/training "$instrumented" >&2
+  LLVM_PROFILE_FILE=$raw/%m.profraw python3 -B deploy/training "$instrumented" >&2 ||
+    fail "the training failed; to build packages or images without it, set LICTOR_PROFILE=release"
   "$1" merge --output "$profile.new" "$raw"
   mv "$profile.new" "$profile"
   rm -r "$raw"

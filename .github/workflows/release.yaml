@@ -25,7 +25,6 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 150
     env:
-      LICTOR_PROFILE: dist
       LICTOR_REQUIRE_PGO: 1
     steps:
       - uses: actions/checkout@v4

@@ -18,7 +18,7 @@ find_consul() {
   export CONSUL=$directory/consul
   [ ! -x "$CONSUL" ] || return 0
   mkdir -p "$directory"
-  printf 'module build\nrequire github.com/hashicorp/consul v1.14.11\n' > "$directory/go.mod"
+  printf 'module build\ngo 1.20\nrequire github.com/hashicorp/consul v1.14.11\n' > "$directory/go.mod"
   CGO_ENABLED=0 go build -C "$directory" -mod=mod -o consul github.com/hashicorp/consul
 }
 

@@ -3,7 +3,6 @@
 use std::{
     fs,
     os::unix::fs::PermissionsExt as _,
-    path::Path,
     process::{Command, Output},
 };
 
@@ -17,15 +16,26 @@ const WORKSPACE: &str = "[workspace]\nresolver = '3'\nmembers = ['lictor*']\n\
 const TRAINING: &str = "import subprocess, sys\n\
     subprocess.run(sys.argv[1] + '/lictor-sidecar', check=True)\n";
 /// A type's ID changes whenever the symbols of its crate do.
-const PROGRAM: &str =
-    r#"struct Own; fn main() { println!("first {:?}", std::any::TypeId::of::<Own>()); }"#;
+const PROGRAM: &str = r#"struct Own; fn main() {
+    println!("first {:?}{}", std::any::TypeId::of::<Own>(), option_env!("LICTOR_COMMIT").unwrap_or(""));
+}"#;
+const INHERITED_SETTINGS: [&str; 6] = [
+    "CARGO_ENCODED_RUSTFLAGS",
+    "CARGO_TARGET_DIR",
+    "LICTOR_BIN_DIR",
+    "LICTOR_COMMIT",
+    "LICTOR_PROFILE",
+    "LICTOR_REQUIRE_PGO",
+];
 
 struct Workspace(TempDir);
 
 impl Workspace {
     fn new() -> Self {
         let workspace = Self(tempfile::tempdir().unwrap());
-        for file in ["deploy/optimize.sh", ".cargo/config.toml"] {
+        for file in
+            ["deploy/optimize.sh", "deploy/binary.sh", "deploy/commit.sh", ".cargo/config.toml"]
+        {
             workspace.write(file, &fs::read_to_string(repository_file(file)).unwrap());
         }
         workspace.write("Cargo.toml", WORKSPACE);
@@ -48,24 +58,35 @@ impl Workspace {
         fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
     }
 
-    /// Returns the output of the built sidecar and the script's log, or the log after a failure.
-    fn optimize(&self, variables: &[(&str, &str)]) -> Result<(String, String), String> {
+    /// Returns the script's output and its log, or the log after a failure.
+    fn run(
+        &self,
+        command: [&str; 2],
+        variables: &[(&str, &str)],
+    ) -> Result<(String, String), String> {
         let mut script = Command::new("bash");
-        script.args(["deploy/optimize.sh", "lictor-sidecar"]).current_dir(&self.0);
-        for name in ["CARGO_TARGET_DIR", "CARGO_ENCODED_RUSTFLAGS", "LICTOR_REQUIRE_PGO"] {
+        script.args(command).current_dir(&self.0);
+        for name in INHERITED_SETTINGS {
             script.env_remove(name);
         }
         script.env("CARGO_TERM_VERBOSE", "true").envs(variables.iter().copied());
         let Output { status, stdout, stderr } = deadline::output(&mut script).unwrap();
-        let [directory, log] = [stdout, stderr].map(|text| String::from_utf8(text).unwrap());
-        if !status.success() {
-            return Err(log);
-        }
+        let [output, log] = [stdout, stderr].map(|text| String::from_utf8(text).unwrap());
+        if status.success() { Ok((output, log)) } else { Err(log) }
+    }
+
+    fn sidecar_output(&self, directory: &str) -> String {
         let raw_profile = self.0.path().join("unexpected.profraw");
-        let mut sidecar = Command::new(Path::new(directory.trim_end()).join("lictor-sidecar"));
+        let mut sidecar = Command::new(self.0.path().join(directory).join("lictor-sidecar"));
         let output = deadline::output(sidecar.env("LLVM_PROFILE_FILE", &raw_profile)).unwrap();
         assert!(!raw_profile.exists(), "the result is instrumented");
-        Ok((String::from_utf8(output.stdout).unwrap(), log))
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Returns the output of the built sidecar and the script's log, or the log after a failure.
+    fn optimize(&self, variables: &[(&str, &str)]) -> Result<(String, String), String> {
+        let (directory, log) = self.run(["deploy/optimize.sh", "lictor-sidecar"], variables)?;
+        Ok((self.sidecar_output(directory.trim_end()), log))
     }
 }
 
@@ -94,6 +115,20 @@ fn profile_is_used_and_follows_the_source() {
     workspace.write("deploy/training/__main__.py", "raise SystemExit('a phase failed')");
     let log = workspace.optimize(&[]).unwrap_err();
     assert!(log.contains("a phase failed") && !log.contains("building with the profile"), "{log}");
+}
+
+#[test]
+#[ignore = "needs python3, and micromamba or llvm-profdata"]
+fn packages_use_the_profile_and_keep_it_for_a_new_commit() {
+    let workspace = Workspace::new();
+    for (commit, records) in [("1111111", true), ("2222222", false)] {
+        let (_, log) =
+            workspace.run(["deploy/binary.sh", "package"], &[("LICTOR_COMMIT", commit)]).unwrap();
+        assert!(log.contains("-Cprofile-use="), "{log}");
+        assert_eq!(log.contains("recording the profile"), records, "{log}");
+        let printed = workspace.sidecar_output("package");
+        assert!(printed.trim_end().ends_with(commit), "{printed}");
+    }
 }
 
 #[test]
