@@ -5,10 +5,13 @@ WORKDIR /src
 COPY . .
 # `lictor version` prints this. Pass --build-arg LICTOR_COMMIT="$(deploy/commit.sh)".
 ARG LICTOR_COMMIT
-# `release` omits link-time and profile-guided optimization, and builds much faster.
+# `dist` or `release`. `dist` can take over an hour; see "Optimized builds" in docs/install.md.
 ARG LICTOR_PROFILE=dist
-RUN if [ "$LICTOR_PROFILE" = dist ]; then rustup component add llvm-tools && deploy/optimize.sh; \
-    else cargo build --profile "$LICTOR_PROFILE" --locked -p lictor -p lictor-sidecar -p lictor-operator; fi
+RUN case $LICTOR_PROFILE in \
+      dist) rustup component add llvm-tools && deploy/optimize.sh ;; \
+      release) cargo build --release --locked -p lictor -p lictor-sidecar -p lictor-operator ;; \
+      *) echo "LICTOR_PROFILE is '$LICTOR_PROFILE'; use dist or release" >&2; exit 2 ;; \
+    esac
 RUN for name in lictor lictor-sidecar lictor-operator; do \
       mkdir -p /$name && strip -o /$name/$name target/*/$LICTOR_PROFILE/$name; \
     done && deploy/image-root.sh /lictor /lictor-home \

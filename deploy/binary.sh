@@ -8,6 +8,7 @@ set -euo pipefail
 out=$(realpath -m "$1")
 given=${LICTOR_BIN_DIR:+$(realpath "$LICTOR_BIN_DIR")}
 cd "$(dirname "$0")/.."
+deploy/preflight.sh strip readelf
 profile=${LICTOR_PROFILE:-dist}
 
 # Only dist and release builds record the commit, so that a new commit rebuilds nothing else.
@@ -16,9 +17,13 @@ if [[ -n $commit && $profile =~ ^(dist|release)$ ]]; then export LICTOR_COMMIT=$
 if [[ -z $given && $profile == dist ]]; then
   given=$(deploy/optimize.sh lictor lictor-sidecar)
 elif [ -z "$given" ]; then
+  deploy/preflight.sh jq
   artifacts=$(cargo build --profile "$profile" -p lictor -p lictor-sidecar --message-format json-render-diagnostics)
   binary=$(jq -r 'select(.reason == "compiler-artifact" and .target.name == "lictor") | .executable // empty' <<< "$artifacts")
   given=$(dirname "$binary")
 fi
 install -D -t "$out" "$given/lictor" "$given/lictor-sidecar"
 strip "$out/lictor" "$out/lictor-sidecar"
+if [[ $(readelf -l "$out/lictor" "$out/lictor-sidecar") == *INTERP* ]]; then
+  echo "binary.sh: warning: the programs are dynamically linked and may fail on other hosts; build them without RUSTFLAGS" >&2
+fi

@@ -7,6 +7,7 @@
 # which makes its user. dpkg-deb is all else that is needed.
 set -euo pipefail
 [ $# = 1 ] || { sed -n '4s/^# //p' "$0" >&2; exit 2; }
+"$(dirname "$0")/preflight.sh" dpkg dpkg-deb
 mkdir -p "$1"; out=$(realpath "$1")
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
 umask 022

@@ -17,6 +17,8 @@ esac
 mkdir -p "$1"; out=$(realpath "$1")
 given=${LICTOR_BIN_DIR:+$(realpath "$LICTOR_BIN_DIR")}
 cd "$(dirname "$0")/.."
+deploy/preflight.sh strip readelf
+docker info >/dev/null 2>&1 || command -v buildah >/dev/null || { echo "images.sh: start Docker or install buildah" >&2; exit 2; }
 profile=${LICTOR_PROFILE:-dist}
 names="lictor lictor-sidecar lictor-operator"
 
@@ -26,6 +28,7 @@ commit=$(deploy/commit.sh)
 if [[ -n $commit && $profile =~ ^(dist|release)$ ]]; then export LICTOR_COMMIT=$commit; fi
 directory=$given
 [[ -n $given || $profile != dist ]] || directory=$(deploy/optimize.sh)
+[ -n "$directory" ] || deploy/preflight.sh jq
 # the whole workspace, so that nothing is compiled again that the tests have compiled
 [ -n "$directory" ] || artifacts=$(cargo build --profile "$profile" --workspace --bins --message-format json-render-diagnostics)
 for name in $names; do

@@ -21,7 +21,7 @@ for program in "${programs[@]}"; do
 done
 for variable in RUSTFLAGS CARGO_ENCODED_RUSTFLAGS; do
   [[ ! -v $variable ]] ||
-    fail "unset $variable; it would replace the flags for static linking and for the profile. Add your flags to .cargo/config.toml."
+    fail "unset $variable; it would replace the flags for static linking and for the profile. Add your flags to the rustflags in .cargo/config.toml, under [target]."
 done
 
 host=$(rustc --print host-tuple)
@@ -55,7 +55,8 @@ build() { # CARGO-OPTION...
 
 record_profile() { # PROFDATA
   local instrumented=$target/pgo/$host/dist raw=$target/pgo/raw
-  say "building the instrumented programs; for a faster build of packages or images, set LICTOR_PROFILE=release"
+  [ -f "$profile" ] || say "the first build can take over an hour; LICTOR_PROFILE=release builds packages and images faster"
+  say "building the instrumented programs"
   # Instrumentation keeps all unused functions. With them, LTO of the agent takes over 8 GB of memory,
   # and a static link lacks versioned symbols of glibc. RUSTFLAGS replaces the flag for static linking.
   (
@@ -85,7 +86,7 @@ elif ! profdata=${LLVM_PROFDATA:-$(find_profdata)}; then
 fi
 
 if [[ -v remedy ]]; then
-  [ -z "${LICTOR_REQUIRE_PGO:-}" ] || fail "LICTOR_REQUIRE_PGO is set; $remedy"
+  [ "${LICTOR_REQUIRE_PGO:-0}" = 0 ] || fail "LICTOR_REQUIRE_PGO is set; $remedy"
   say "warning: building without profile-guided optimization, so the programs are slower; $remedy"
   build "${programs[@]/#/--bin=}"
 else

@@ -7,6 +7,7 @@
 # do, must not find that it was a link to the other.
 set -euo pipefail
 [ $# = 1 ] || { sed -n '4s/^# //p' "$0" >&2; exit 2; }
+"$(dirname "$0")/preflight.sh" python3
 mkdir -p "$1"; out=$(realpath "$1")
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
 umask 022

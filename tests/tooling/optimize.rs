@@ -33,9 +33,9 @@ struct Workspace(TempDir);
 impl Workspace {
     fn new() -> Self {
         let workspace = Self(tempfile::tempdir().unwrap());
-        for file in
-            ["deploy/optimize.sh", "deploy/binary.sh", "deploy/commit.sh", ".cargo/config.toml"]
-        {
+        let scripts =
+            ["optimize", "binary", "commit", "preflight"].map(|name| format!("deploy/{name}.sh"));
+        for file in scripts.iter().map(String::as_str).chain([".cargo/config.toml"]) {
             workspace.write(file, &fs::read_to_string(repository_file(file)).unwrap());
         }
         workspace.write("Cargo.toml", WORKSPACE);
@@ -155,6 +155,16 @@ fn unusable_settings_are_refused() {
         let log = workspace.optimize(&[(name, value)]).unwrap_err();
         assert!(log.contains(error), "{log}");
     }
+}
+
+#[test]
+fn packaging_fails_before_the_build() {
+    let workspace = Workspace::new();
+    let log =
+        workspace.run(["deploy/binary.sh", "package"], &[("LICTOR_PROFILE", "fast")]).unwrap_err();
+    assert!(log.contains("LICTOR_PROFILE is 'fast'; use dist,"), "{log}");
+    let log = workspace.run(["deploy/preflight.sh", "absent-tool"], &[]).unwrap_err();
+    assert!(log.contains("absent-tool is missing; install it"), "{log}");
 }
 
 #[test]
