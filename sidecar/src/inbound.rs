@@ -212,15 +212,15 @@ impl Inbound {
     ) {
         let from = accepted.peer;
         let mut record = self.open_log_record(from);
-        let accepted = tokio::select! {
-            accepted = Box::pin(self.handshake(accepted, backend, &mut record)) => accepted,
-            () = self.drain.cut.cancelled() => Err(Outcome::new(Class::Drained)),
-        };
-        let mut client = match accepted {
-            Ok(client) => client,
-            Err(refused) => {
-                record.close(&refused, &self.state.failures);
-                return;
+        // The block ends the life of the result, which would otherwise stay in the future.
+        let mut client = {
+            let accepted = tokio::select! {
+                accepted = Box::pin(self.handshake(accepted, backend, &mut record)) => accepted,
+                () = self.drain.cut.cancelled() => Err(Outcome::new(Class::Drained)),
+            };
+            match accepted {
+                Ok(client) => client,
+                Err(refused) => return record.close(&refused, &self.state.failures),
             }
         };
         loop {

@@ -105,41 +105,42 @@ impl Outbound {
     }
 
     /// Proxies one connection that the upstream's own listener has accepted.
-    pub(crate) async fn serve_listener(self: Arc<Self>, accepted: Accepted) {
-        let find_router = || -> FindRouter {
-            let upstream = Arc::clone(&self);
-            Box::new(move || upstream.router())
-        };
-        self.serve(accepted, Destination::Any, find_router).await;
+    pub(crate) fn serve_listener(self: Arc<Self>, accepted: Accepted) -> impl Future<Output = ()> {
+        let upstream = Arc::clone(&self);
+        let find_router = || -> FindRouter { Box::new(move || upstream.router()) };
+        self.serve(accepted, Destination::Any, find_router)
     }
 
     /// Proxies one accepted connection and records its outcome. `find_router` is called if the
     /// connection carries HTTP.
-    async fn serve(
-        &self,
+    fn serve(
+        self: Arc<Self>,
         accepted: Accepted,
         destination: Destination,
         find_router: impl FnOnce() -> FindRouter,
-    ) {
+    ) -> impl Future<Output = ()> {
+        // An `async fn` would store the socket twice: as its argument and as a variable.
         let Accepted { mut stream, peer, slot } = accepted;
-        let mut record = Record::open(Side::Outbound, self.cluster.service_label(), peer);
-        record.is_pending_call =
-            !matches!(destination, Destination::Outside(_) | Destination::NotRedirected);
-        let outcome = if slot.is_some() {
-            let proxied = self.proxy(&mut stream, &mut record, destination, find_router);
-            tokio::select! {
-                outcome = proxied => outcome,
-                () = self.drain.cut.cancelled() => Outcome::new(Class::Drained),
+        async move {
+            let mut record = Record::open(Side::Outbound, self.cluster.service_label(), peer);
+            record.is_pending_call =
+                !matches!(destination, Destination::Outside(_) | Destination::NotRedirected);
+            let outcome = if slot.is_some() {
+                let proxied = self.proxy(&mut stream, &mut record, destination, find_router);
+                tokio::select! {
+                    outcome = proxied => outcome,
+                    () = self.drain.cut.cancelled() => Outcome::new(Class::Drained),
+                }
+            } else {
+                Outcome::new(Class::TooMany)
+            };
+            if !record.is_plaintext() {
+                return self.close_connection(stream, record, &outcome);
             }
-        } else {
-            Outcome::new(Class::TooMany)
-        };
-        if !record.is_plaintext() {
-            return self.close_connection(stream, record, &outcome);
+            // A failed connection still has zero linger, so this resets it.
+            drop((stream, slot));
+            Box::pin(record.close_plaintext(outcome, &*self.cluster.state)).await;
         }
-        // A failed connection still has zero linger, so this resets it.
-        drop((stream, slot));
-        Box::pin(record.close_plaintext(outcome, &*self.cluster.state)).await;
     }
 
     /// Records the outcome of a connection, and resets the connection if it has failed.
@@ -235,9 +236,8 @@ impl Outbound {
             }
             in_mesh => in_mesh,
         };
-        let found =
-            Box::pin(self.connect_to_instance(Some(application), record, destination)).await;
-        let established = match found {
+        let connecting = Box::pin(self.connect_to_instance(Some(application), record, destination));
+        let established = match connecting.await {
             Ok((Connected::Mesh(upstream), attempt)) => (upstream, attempt),
             Ok((Connected::Plaintext(_), _)) => {
                 return Outcome::because(Class::Unsupported, "the endpoint has no identity");
