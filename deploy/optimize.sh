@@ -23,6 +23,7 @@ for variable in RUSTFLAGS CARGO_ENCODED_RUSTFLAGS; do
   [[ ! -v $variable ]] ||
     fail "unset $variable; it would replace the flags for static linking and for the profile. Add your flags to the rustflags in .cargo/config.toml, under [target]."
 done
+[[ ${LICTOR_REQUIRE_PGO:-0} == [01] ]] || fail "LICTOR_REQUIRE_PGO is '$LICTOR_REQUIRE_PGO'; use 1 or 0"
 
 host=$(rustc --print host-tuple)
 llvm_version=$(rustc -vV | sed -n 's/^LLVM version: //p')
@@ -71,6 +72,7 @@ record_profile() { # PROFDATA
   rm -rf "$raw"
   LLVM_PROFILE_FILE=$raw/%m.profraw python3 -B deploy/training "$instrumented" >&2 ||
     fail "the training failed; to build packages or images without it, set LICTOR_PROFILE=release"
+  [ -d "$raw" ] || fail "the training recorded no profile; remove $target/pgo and try again"
   "$1" merge --output "$profile.new" "$raw"
   mv "$profile.new" "$profile"
   rm -r "$raw"

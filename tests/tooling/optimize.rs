@@ -115,6 +115,10 @@ fn profile_is_used_and_follows_the_source() {
     workspace.write("deploy/training/__main__.py", "raise SystemExit('a phase failed')");
     let log = workspace.optimize(&[]).unwrap_err();
     assert!(log.contains("a phase failed") && !log.contains("building with the profile"), "{log}");
+
+    workspace.write("deploy/training/__main__.py", "");
+    let log = workspace.optimize(&[]).unwrap_err();
+    assert!(log.contains("the training recorded no profile"), "{log}");
 }
 
 #[test]
@@ -150,6 +154,7 @@ fn unusable_settings_are_refused() {
     let workspace = Workspace::new();
     for (name, value, error) in [
         ("RUSTFLAGS", "-Cdebuginfo=1", "unset RUSTFLAGS;"),
+        ("LICTOR_REQUIRE_PGO", "false", "LICTOR_REQUIRE_PGO is 'false'; use 1 or 0"),
         ("LLVM_PROFDATA", "/bin/true", "LLVM_PROFDATA is '/bin/true'; use"),
     ] {
         let log = workspace.optimize(&[(name, value)]).unwrap_err();
