@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154 # run.sh sources this file and sets here, work and started.
-# lictor beside Consul 1.14.11, each with one server and its default settings.
+# lictor beside Consul 1.14.11, each with one server. Both have their default settings, except that
+# `watchers` raises the connection limit, and `restore` sets raft_multiplier to 1.
 # Later minor versions of Consul need modules that are not open source.
 #
 # MODES selects the rows:

@@ -21,7 +21,7 @@
 #                RSS, and the time until each of CHANGES (50) route changes takes effect
 #   paths        like hosts, but each entry has one path of the same host
 #   downloads    DOWNLOADS (2,000) clients read 2 MiB each at 32 kB/s; ARRIVALS (100) start per second
-#   upload       one HTTP/2 upload through a relay that delays it; can take minutes with a small window
+#   upload       one HTTP/2 upload through a relay that delays it
 # hosts, paths and downloads ignore ROUNDS and SECONDS_EACH.
 #
 # GATEWAYS="lictor nginx" selects the gateways. PROFILE_DIR=/absolute/path records them with perf

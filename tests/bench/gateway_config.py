@@ -24,6 +24,8 @@ GATEWAY = "gateway"
 CERTIFICATE_FILE = "public.pem"
 KEY_FILE = "public.key"
 LARGE_BODIES = "client_max_body_size 0; client_body_temp_path spool; proxy_temp_path spool;"
+# HAProxy's default of 64 KiB allows an upload only that much per round trip.
+LARGE_WINDOW = f"tune.h2.initial-window-size {16 << 20}"
 MANY_CONNECTIONS = 10_000
 HOSTS = [f"host-{number}.bench.test" for number in range(10)]
 PREFIXES = [f"/route/{number}/" for number in range(10)]
@@ -131,13 +133,15 @@ def configure_envoy(agent: Agent, port: int, backend_port: int) -> None:
     config.write("gateway-envoy.json")
 
 
-def configure_haproxy(port: int, backend_port: int, connections: int) -> None:
+def configure_haproxy(port: int, backend_port: int, connections: int, global_settings: str) -> None:
     for name in ("public", GATEWAY):
         Path(f"{name}.both.pem").write_text(Path(f"{name}.pem").read_text() + Path(f"{name}.key").read_text())
     routes = (f"{host}{prefix} {service}\n" for host in HOSTS for prefix, service in routes_of(host))
     Path("routes.map").write_text("".join(routes))
     # Like nginx, HAProxy cannot match a SPIFFE ID.
     body = f"""
+        global
+          {global_settings}
         frontend public
           bind {LOOPBACK}:{port} ssl crt public.both.pem alpn h2,http/1.1
           http-request set-header x-forwarded-for %[src]
@@ -202,8 +206,9 @@ def main() -> None:
     configure_envoy(agent, options.envoy_port, options.backend_port)
     write_leaf(agent, GATEWAY)
     connections = MANY_CONNECTIONS if options.sidecar else 2000
+    window = LARGE_WINDOW if options.sidecar else ""
     # HAProxy's limit counts only clients, and nginx's also counts backend connections.
-    configure_haproxy(options.haproxy_port, options.backend_port, connections // 2)
+    configure_haproxy(options.haproxy_port, options.backend_port, connections // 2, window)
     configure_nginx(options.nginx_port, options.backend_port, connections)
 
 

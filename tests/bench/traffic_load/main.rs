@@ -127,7 +127,7 @@ impl Benchmark {
     }
 
     async fn time_doctor(&self) -> anyhow::Result<()> {
-        let (program, mut times) = (env::current_exe()?.with_file_name("lictor"), Vec::new());
+        let (program, mut times) = (format!("/proc/{}/exe", self.server_pid), Vec::new());
         for _ in 0..DOCTOR_RUNS {
             sleep(MAX_ROUND_REUSE).await;
             let started = Instant::now();
