@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from http import HTTPStatus
 
 from http1 import LOOPBACK, Message, read_message
-from load import CORPUS
+from load import CORPUS, Endpoint
 
 # The sizes of a TCP request and of its response.
 TCP_HEADER = struct.Struct("!II")
@@ -50,6 +50,19 @@ async def answer_tcp(reader: asyncio.StreamReader, writer: asyncio.StreamWriter)
     if await reader.readexactly(request_size) != CORPUS[:request_size]:
         raise ConnectionAbortedError("corrupt request")
     writer.write(CORPUS[:response_size])
+
+
+async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with contextlib.closing(writer), contextlib.suppress(OSError):
+        while data := await reader.read(1 << 16):
+            writer.write(data)
+            await writer.drain()
+
+
+async def relay(target: Endpoint, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    target_reader, target_writer = await target.connect()
+    await asyncio.gather(copy(reader, target_writer), copy(target_reader, writer))
+    raise EOFError
 
 
 class HttpApplication:

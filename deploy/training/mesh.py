@@ -3,25 +3,33 @@
 web, mobile, gateway -> api (HTTP/1.1; two subsets)
 web, mobile          -> orders -> inventory -> api (HTTP/2)
 web, mobile          -> payments -> ledger -> api (gRPC)
+web, mobile          -> edge -> gateway (HTTP/2)
 web, mesh gateway    -> db (TCP)
 
 Python has no HTTP/2. The application port of an HTTP/2 or gRPC service is therefore the upstream
-port of the next service in its chain.
+port of the next service in its chain. The application of edge only adds TLS for the gateway.
 """
 
 import socket
 import ssl
 from functools import partial
 
-from applications import HttpApplication, answer_tcp, listen
+from applications import HttpApplication, answer_tcp, listen, relay
 from cluster import CLIENT, SERVERS, Cluster
 from http1 import LOOPBACK, Message
 from load import Client, Endpoint, eventually, expect
 
 CALLERS = {"web": 2, "mobile": 1}  # worker threads
-UPSTREAMS = ["api", "orders", "payments", "db", "offline"]
+UPSTREAMS = ["api", "orders", "payments", "edge", "db", "offline"]
 CHAINS = {"orders": "inventory", "inventory": "api", "payments": "ledger", "ledger": "api"}
-PROTOCOLS = {"db": "tcp", "orders": "http2", "inventory": "http2", "payments": "grpc", "ledger": "grpc"}
+PROTOCOLS = {
+    "db": "tcp",
+    "orders": "http2",
+    "inventory": "http2",
+    "edge": "http2",
+    "payments": "grpc",
+    "ledger": "grpc",
+}
 RESOURCES = ["users", "carts", "products", "reviews", "search", "shipments", "invoices", "images"]
 HOSTS = [f"{name}.shop.test" for name in ("www", "api", "m", "partners")]
 READY = Message("GET /ready HTTP/1.1", {"Host": LOOPBACK})
@@ -87,7 +95,7 @@ class Mesh:
         sources: list[object] = [{"Name": name, "Permissions": PERMISSIONS} for name in (*CALLERS, "inventory")]
         sources += [{"Name": name, "Action": "allow"} for name in ("ledger", "gateway")]
         await write("service-intentions", "api", Sources=sources)
-        for name in (*CHAINS, "offline"):
+        for name in (*CHAINS, "edge", "offline"):
             await write("service-intentions", name, Sources=[{"Name": "*", "Action": "allow"}])
         await write("service-intentions", "db", Sources=[{"Name": "web", "Action": "allow"}])
 
@@ -170,6 +178,9 @@ class Mesh:
             await write("http-route", host, Parents=[{"Name": "gateway"}], Hostnames=[host], Rules=rules)
             self.gateways[host] = Endpoint(port, context, host)
         await self.start_gateway(client, "api-gateway", "gateway", port)
+        http2 = ssl.create_default_context(cafile=directory / "consul-agent-ca.pem")
+        http2.set_alpn_protocols(["h2"])
+        await self.start_service(client, "edge", await listen(partial(relay, Endpoint(port, http2, HOSTS[0]))), {}, 1)
 
     async def start_mesh_gateway(self, client: Client) -> None:
         """Also prepares a Connect-native client, which reaches db directly and through the gateway."""

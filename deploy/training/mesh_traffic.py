@@ -85,6 +85,9 @@ class MeshTraffic:
         host = client.random.choice(HOSTS)
         await rest_call(client, self.mesh.gateways[host], host, large, close)
 
+    async def gateway_http2(self, client: Client, large: bool = False) -> None:
+        await rest_call(client, self.upstream(client, "edge"), HOSTS[0], large)
+
     async def grpc(self, client: Client, status: int = 200, median: int = 200) -> None:
         size, method = client.size(median), client.random.choice(["Authorize", "Capture", "GetBalance", "ListRefunds"])
         headers = {"Host": "payments", "Content-Type": "application/grpc", "TE": "trailers", "grpc-timeout": "60S"}
@@ -165,7 +168,7 @@ class MeshTraffic:
     async def await_routes(self) -> None:
         """Waits until all paths work, because a ready sidecar may not know all endpoints yet."""
         operations: list[Operation] = [partial(self.rest, "api"), partial(self.rest, "orders"), self.grpc, self.gateway]
-        operations += [partial(self.tcp, 1), partial(self.native, 1)]
+        operations += [self.gateway_http2, partial(self.tcp, 1), partial(self.native, 1)]
         operations += [partial(self.outcome, "offline", "/v1", 503, "dial_failed")]
         with Client("routes") as client:
             for operation in operations * 8:
@@ -197,6 +200,8 @@ class MeshTraffic:
             self.gateway: 6000,
             partial(self.gateway, large=True): 40,
             partial(self.gateway, close=True): 300,
+            self.gateway_http2: 5000,
+            partial(self.gateway_http2, large=True): 40,
             partial(self.outcome, "gateway", "/unknown", 404, "no_route"): 100,
         }
         tcp: dict[Operation, int] = {
