@@ -12,8 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::{config::Limits, control::state::State, inbound::Inbound, outbound::Outbound};
 
-const MAX_INBOUND_FUTURE_BYTES: usize = 2_880;
-const MAX_OUTBOUND_FUTURE_BYTES: usize = 2_304;
+const MAX_INBOUND_FUTURE_BYTES: usize = 1_920;
+const MAX_OUTBOUND_FUTURE_BYTES: usize = 1_920;
 
 async fn accepted_connection() -> Accepted {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
