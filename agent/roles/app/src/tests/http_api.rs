@@ -66,9 +66,8 @@ fn api(running: &Running) -> Api {
     Api { agent: running.agent().clone(), routes: ROUTES }
 }
 
-/// The tasks that always wait for the store: session expiry, the maintenance of a Vault CA, and the
-/// syncs of members and services after a restore. The subscriptions to other datacenters count twice.
-const BACKGROUND_WAITERS: usize = 6;
+/// The store waiters of an idle agent's own tasks, such as session expiry, counted once per topic.
+const BACKGROUND_WAITERS: usize = 7;
 
 /// An in-memory agent that serves HTTP on an ephemeral port.
 struct TestAgent {
@@ -146,10 +145,15 @@ impl TestAgent {
         self.running.shutdown().await;
     }
 
-    /// Waits until a blocking query is waiting for a change in the store.
+    /// Waits until a blocking query is waiting for a change in the store. Call it before the request
+    /// can arrive.
     async fn wait_for_blocked_query(&self) {
+        let store = &self.running.agent().store;
+        // With an outdated constant, this function would return before the request arrives.
+        let idle = store.waiter_count();
+        assert!(idle <= BACKGROUND_WAITERS, "raise BACKGROUND_WAITERS to {idle}");
         let deadline = Instant::now() + Duration::from_secs(10);
-        while self.running.agent().store.waiter_count() <= BACKGROUND_WAITERS {
+        while store.waiter_count() <= BACKGROUND_WAITERS {
             assert!(Instant::now() < deadline, "no query is blocking");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
