@@ -92,12 +92,16 @@ def scale(replicas):
     merge(f"{OPERATOR}/scale", {"spec": {"replicas": replicas}})
 
 
-def new_leader():
-    """Starts an operator; returns the seconds from its pod's creation until all is registered, and its transactions."""
+def stop_operator():
     scale(0)
     label = "app.kubernetes.io%2Fcomponent%3Doperator"
     pods = f"/api/v1/namespaces/lictor/pods?labelSelector={label}"
     until("the operator ends", 60, lambda: not json.loads(request("GET", pods))["items"])
+
+
+def new_leader():
+    """Starts an operator; returns the seconds from its pod's creation until all is registered, and its transactions."""
+    stop_operator()
     scale(1)
     start = time.monotonic()
 
@@ -145,7 +149,7 @@ def measure():
         "selector": {"app": "scale"}, "ports": [{"port": 80, "targetPort": 8080}]}})
     in_parallel(node, NODES)
     threading.Thread(target=heartbeats, daemon=True).start()
-    scale(0)
+    stop_operator()
     in_parallel(pod, range(PODS))
     seconds, transactions = new_leader()
     print(f"{PODS} pods registered: {seconds:.1f} s, {transactions} transactions")

@@ -97,7 +97,8 @@ def create_load():
     request("POST", f"{CORE}/serviceaccounts", {"metadata": {"name": "scale"}})
     in_parallel(scale.node, scale.NODES)
     threading.Thread(target=scale.heartbeats, daemon=True).start()
-    scale.scale(0)
+    # A running operator would name the pods after their ServiceAccount, because no Service selects them yet.
+    scale.stop_operator()
     in_parallel(lambda n: scale.pod(n, f"scale-{n % SERVICES}"), range(PODS))
     # Creating the Services last lets Kubernetes write each EndpointSlice only once.
     in_parallel(lambda n: create_service(f"scale-{n}", {"app": f"scale-{n}"}), range(SERVICES))
