@@ -62,7 +62,7 @@ async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
 async def relay(target: Endpoint, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     target_reader, target_writer = await target.connect()
     await asyncio.gather(copy(reader, target_writer), copy(target_reader, writer))
-    raise EOFError
+    raise EOFError  # Otherwise `listen` would call this handler again on the closed connection.
 
 
 class HttpApplication:

@@ -23,13 +23,24 @@ find_consul() {
   CGO_ENABLED=0 go build -C "$directory" -mod=mod -o consul github.com/hashicorp/consul
 }
 
-consul_watchers() { # NAME PROGRAM
+# Appends the milliseconds until the last answer to NAME.time, and the KiB per query to NAME.memory.
+measure_watchers() { # NAME PROGRAM
+  rm -rf "$work/watchers-$1"
   spawn "$2" agent -server -bootstrap-expect 1 -node server -bind 127.0.0.1 -data-dir "$work/watchers-$1" -log-level error \
     -hcl 'limits { http_max_conns_per_client = 10000 }'
   wait_for curl -sf -X PUT 127.0.0.1:8500/v1/kv/ready
-  printf '%s, ' "$1"
-  python3 "$here/cluster.py" watchers 127.0.0.1:8500 5000 "${started[-1]}"
+  python3 "$here/cluster.py" watchers 127.0.0.1:8500 5000 "${started[-1]}" |
+    awk -v name="$1" '{ print $7 >> (name ".time"); print $(NF - 2) >> (name ".memory") }'
   stop_all
+}
+
+consul_watchers() {
+  for _ in $(seq "$ROUNDS"); do
+    measure_watchers lictor "$BIN/lictor"
+    measure_watchers consul "$CONSUL"
+  done
+  compare "5,000 blocking queries, ms" lictor.time consul.time
+  compare "  KiB per query" lictor.memory consul.memory
 }
 
 bench_consul() {
@@ -46,7 +57,7 @@ bench_consul() {
   for mode in "${modes[@]}"; do
     case $mode in
       requests) MODES='' bench_builds ;;
-      watchers) consul_watchers lictor "$BIN/lictor"; consul_watchers Consul "$CONSUL" ;;
+      watchers) consul_watchers ;;
       *) "bench_$mode" ;;
     esac
     stop_all
