@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::{
     certs::Identity,
-    chain_cache::Role,
+    chain_cache::{Chain, Role},
     material::Roots,
     revocations::{SharedRevocations, ids},
     verify::verify_chain,
@@ -21,7 +21,7 @@ use super::{
 /// A peer's certificate chain, and the roots that it was last checked against.
 #[derive(Debug)]
 pub struct Peer {
-    chain: Vec<CertificateDer<'static>>,
+    chain: Arc<Chain>,
     role: Role,
     since: UnixTime,
     roots: Arc<Roots>,
@@ -37,7 +37,7 @@ impl Peer {
     ) -> Option<Self> {
         let roots = Arc::clone(identity.roots());
         (!chain.is_empty()).then(|| Self {
-            chain,
+            chain: roots.verified_chains().share(role, chain),
             role,
             since: UnixTime::now(),
             roots,

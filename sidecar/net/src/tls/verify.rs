@@ -7,7 +7,6 @@
 
 use std::{iter, sync::Arc, time::Duration};
 
-use aws_lc_rs::digest::{Context, SHA256};
 use lictor_api::{SpiffeId, tls, verify_signatures};
 use rustls::{
     DistinguishedName,
@@ -18,7 +17,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
 
 use super::{
-    chain_cache::Role,
+    chain_cache::{ChainKey, Role},
     material::Roots,
     revocations::SharedRevocations,
     spiffe::{VerifyError, spiffe_id, unreadable_certificate_error},
@@ -32,12 +31,8 @@ pub(super) fn verify_chain(
     now: UnixTime,
     role: Role,
 ) -> Result<(), VerifyError> {
-    let mut digest = Context::new(&SHA256);
-    // Hash the concatenated certificates to get the cache key. No separator is needed, because each
-    // DER certificate encodes its own length.
-    iter::once(end_entity).chain(intermediates).for_each(|one| digest.update(one));
-    let chain = (role, digest.finish().as_ref().to_vec());
-    if roots.verified_chains().contains_unexpired(&chain, now) {
+    let key = ChainKey::new(role, iter::once(end_entity).chain(intermediates));
+    if roots.verified_chains().contains_unexpired(&key, now) {
         return Ok(());
     }
     let usage = match role {
@@ -49,7 +44,7 @@ pub(super) fn verify_chain(
         .map_err(|error| VerifyError::Chain(error.to_string()))?;
     let ends = iter::once(end_entity).chain(intermediates).map(|one| not_after(one));
     if let Some(end) = ends.min().flatten() {
-        roots.verified_chains().add(chain, end);
+        roots.verified_chains().add(key, end);
     }
     Ok(())
 }

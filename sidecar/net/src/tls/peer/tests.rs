@@ -54,7 +54,7 @@ fn peer(chain: impl FnOnce(SystemTime) -> Vec<CertificateDer<'static>>, of: &[&C
     let at = SystemTime::now() - Duration::from_secs(3600);
     let since = UnixTime::since_unix_epoch(at.duration_since(SystemTime::UNIX_EPOCH).unwrap());
     Peer {
-        chain: chain(at),
+        chain: chain(at).into(),
         role: Role::Client,
         since,
         roots: roots_of_cas(of),
@@ -92,4 +92,30 @@ fn expired_certificate_cannot_open_another_stream() {
 fn empty_chain_is_not_trusted_by_new_roots() {
     let (old, new) = (Ca::new("old"), Ca::new("new"));
     assert!(!peer(|_| Vec::new(), &[&old]).is_trusted_by(roots_of_cas(&[&new])));
+}
+
+#[test]
+fn split_intermediate_does_not_hit_the_cache() {
+    let (old, new, now) = (Ca::new("old"), Ca::new("new"), SystemTime::now());
+    let (roots, leaf) = (roots_of_cas(&[&old]), new.leaf(now));
+    let at = UnixTime::since_unix_epoch(now.duration_since(SystemTime::UNIX_EPOCH).unwrap());
+    let intermediate = new.cross_signed("new", &old);
+    let (first, second) = intermediate.split_at(100);
+    let parts = [first, second].map(CertificateDer::from);
+    verify_chain(&roots, &leaf, std::slice::from_ref(&intermediate), at, Role::Client).unwrap();
+    verify_chain(&roots, &leaf, &parts, at, Role::Client).unwrap_err();
+}
+
+#[test]
+fn connections_of_one_peer_share_its_chain_until_they_close() {
+    let (ca, now) = (Ca::new("ca"), SystemTime::now());
+    let at = UnixTime::since_unix_epoch(now.duration_since(SystemTime::UNIX_EPOCH).unwrap());
+    let (roots, web, api) = (roots_of_cas(&[&ca]), ca.leaf(now), ca.leaf(now));
+    let [first, other, second] = [&web, &api, &web].map(|leaf| {
+        verify_chain(&roots, leaf, &[], at, Role::Client).unwrap();
+        roots.verified_chains().share(Role::Client, vec![leaf.clone()])
+    });
+    assert_eq!((&first[..], &other[..]), (&[web][..], &[api][..]));
+    assert!(Arc::ptr_eq(&first, &second));
+    assert_eq!(Arc::strong_count(&first), 2);
 }
