@@ -210,18 +210,8 @@ fn judge_doctor(
             || CALL_SUBJECTS.contains(&&*it.subject) && it.verdict <= for_calls
             || it.subject == "intentions" && model.default_policy == DefaultPolicy::DenyOnClients
             || broken_gateway(model, dc).is_some_and(|gateway| it.text.contains(gateway.name()))
-            || is_excluded_hang(model, it)
     };
     findings.iter().find(|it| !is_justified(it)).map(|it| format!("reports {:?}", it.text))
-}
-
-fn is_excluded_hang(model: &Model, finding: &Finding) -> bool {
-    Flow::all().into_iter().any(|flow| {
-        let hang = format!("gets no responses for the upstream {}", flow.service.name());
-        finding.text.contains(flow.caller.name())
-            && finding.text.contains(&hang)
-            && exclusions::has_false_hang(flow, &model.expect(flow))
-    })
 }
 
 /// A fault of an application or a proxy must not be blamed on the agents.

@@ -25,8 +25,6 @@ enum Scope {
     Delay(Duration, fn(Flow, &Expected) -> bool),
     /// `explain` may miss that the flow fails.
     Diagnosis(fn(&Model, Flow, &Expected) -> bool),
-    /// `doctor` may report that the flow's calls hang, although they fail at once.
-    FalseHang(fn(Flow, &Expected) -> bool),
 }
 
 const EXCLUSIONS: &[Exclusion] = &[
@@ -76,15 +74,6 @@ const EXCLUSIONS: &[Exclusion] = &[
             flow.caller == Caller::EnvoyShop && (is_silent || expected.hung.iter().any(is_unseen))
         }),
     },
-    Exclusion {
-        reason: "Envoy denies a TCP connection by closing it, so the caller's proxy counts a call without a response",
-        scope: Scope::FalseHang(|flow, expected| {
-            let is_envoy = |part: &Part| matches!(part, Part::Sidecar(it) if it.has_envoy());
-            flow.service == Service::Db
-                && expected.may_be_denied
-                && expected.parts.iter().any(is_envoy)
-        }),
-    },
 ];
 
 fn find(applies: impl Fn(&Scope) -> bool) -> Option<&'static str> {
@@ -111,8 +100,4 @@ pub(super) fn has_delay(flow: Flow, expected: &Expected, delay: Duration) -> boo
 
 pub(super) fn hides_failure(model: &Model, flow: Flow, expected: &Expected) -> bool {
     find(|scope| matches!(scope, Scope::Diagnosis(it) if it(model, flow, expected))).is_some()
-}
-
-pub(super) fn has_false_hang(flow: Flow, expected: &Expected) -> bool {
-    find(|scope| matches!(scope, Scope::FalseHang(it) if it(flow, expected))).is_some()
 }

@@ -155,7 +155,13 @@ impl Connection {
             }
             Phase::AwaitingGreeting(since) | Phase::AwaitingResponse(since) => {
                 let is_prompt = now - *since < MIN_WAIT;
-                wait.was_dropped.store(is_prompt && !is_closed, Relaxed);
+                let is_dropped = is_prompt && !is_closed;
+                wait.was_dropped.store(is_dropped, Relaxed);
+                // Envoy denies a connection by closing it. That is a failure, but not a hang.
+                if is_dropped && !self.key.is_inbound() {
+                    wait.withdraw();
+                    return Some(FailureReason::Abandoned);
+                }
                 // A caller that sends and closes may need no response.
                 (!(is_prompt && is_closed)).then(|| wait.failure(*since, now))
             }
@@ -227,6 +233,20 @@ mod tests {
             let series = traffic.take_series(false, start).remove(0);
             assert_eq!((series.calls, series.failures.len()), (1, failures), "{states:?}");
         }
+    }
+
+    #[test]
+    fn connections_that_an_upstream_closes_at_once_fail_without_a_hang() {
+        let (traffic, start) = (Traffic::default(), Instant::now() + 600 * SECOND);
+        for received in [1, 0, 0, 0] {
+            let open = traffic.open_connection(&Labels::outbound("db", "db", ""), start).unwrap();
+            let OpenConnection::Followed(connection) = &open else { panic!("{open:?}") };
+            let bytes = Bytes { sent: 5.into(), received: received.into(), ..Bytes::default() };
+            connection.observe(&bytes, || start);
+        }
+        assert_eq!(traffic.counters.waits.problems(start + 20 * SECOND), []);
+        let series = traffic.take_series(false, start).remove(0);
+        assert_eq!((series.calls, series.failures[0].calls), (4, 3));
     }
 
     #[test]

@@ -100,6 +100,10 @@ impl<'a> Labels<&'a str> {
 }
 
 impl Labels<String> {
+    pub(super) fn is_inbound(&self) -> bool {
+        self.is_inbound
+    }
+
     /// Returns the key that replaces this one beyond the limit on series.
     pub(super) fn overflow(&self) -> Self {
         Self { is_inbound: self.is_inbound, is_http: self.is_http, ..Self::default() }
