@@ -173,7 +173,7 @@ fn catch_errors(
 async fn dispatch(
     agent: &Arc<Agent>,
     found: RouteMatch,
-    mut request: Request,
+    request: Request,
 ) -> Result<Response, HttpError> {
     match found {
         RouteMatch::Route(route) => {

@@ -8,7 +8,7 @@ use std::{
     fs::File,
     net::{IpAddr, SocketAddr},
     ops::{Deref, DerefMut},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
@@ -95,10 +95,10 @@ impl Peer {
     }
 }
 
-/// An HTTP API request. The content is boxed because every future on the way to the handler stores
-/// the request, often twice.
+/// An HTTP API request. The content is on the heap because every future on the way to the handler
+/// stores the request, often twice. Clones share the content until one of them changes it.
 #[derive(Clone)]
-pub struct Request(Box<Content>);
+pub struct Request(Arc<Content>);
 
 /// The content of a [`Request`].
 #[derive(Clone)]
@@ -112,7 +112,8 @@ pub struct Content {
     /// The raw path and query.
     uri: String,
     path_bytes: usize,
-    tail: String,
+    /// Depends only on the path, so clones can share it.
+    tail: OnceLock<String>,
     parameters: Parameters,
     headers: Headers,
     origin: Origin,
@@ -175,13 +176,13 @@ impl Request {
     /// Fails if the query is not percent-encoded UTF-8.
     pub fn new(head: Parts, body: Bytes, peer: Peer) -> Result<Self, MalformedRequest> {
         let (path, query) = (head.uri.path(), head.uri.query().unwrap_or_default());
-        Ok(Self(Box::new(Content {
+        Ok(Self(Arc::new(Content {
             body,
             archive: None,
             peer,
             uri: uri(path, query),
             path_bytes: path.len(),
-            tail: String::new(),
+            tail: OnceLock::new(),
             parameters: Parameters::read(query).map_err(|_| MalformedRequest)?,
             headers: Headers::read(&head.headers, peer),
             origin: Origin::default(),
@@ -201,7 +202,7 @@ impl Request {
     /// Returns the percent-decoded path after the route's prefix, such as a key or a service name.
     /// The result may be empty or contain slashes.
     pub fn tail(&self) -> &str {
-        &self.0.tail
+        self.0.tail.get().map_or("", String::as_str)
     }
 
     /// Returns all decoded query parameters in request order.
@@ -231,7 +232,7 @@ impl Request {
 
     /// Increments the count of how many times the request has been forwarded.
     pub fn add_hop(&mut self) {
-        self.0.headers.hops = self.hops().saturating_add(1);
+        self.headers.hops = self.hops().saturating_add(1);
     }
 
     /// Returns whether any hop was a plaintext connection beyond loopback.
@@ -240,11 +241,11 @@ impl Request {
     }
 
     pub fn mark_plaintext(&mut self) {
-        self.0.headers.is_plaintext = true;
+        self.headers.is_plaintext = true;
     }
 
     pub fn set_origin(&mut self, origin: Origin) {
-        self.0.origin = origin;
+        self.origin = origin;
     }
 
     /// Returns the node name of the agent that first received the request, if that is another agent
@@ -268,7 +269,7 @@ impl Request {
 
     /// Marks the request as addressed to the leader. Call this before forwarding.
     pub fn mark_to_leader(&mut self) {
-        self.0.headers.is_to_leader = true;
+        self.headers.is_to_leader = true;
     }
 
     /// Replaces `near=_agent` with this agent's node name before forwarding. Otherwise the receiver
@@ -289,8 +290,8 @@ impl Request {
 
     /// Replaces the query string. `query` must be validly escaped.
     fn set_query(&mut self, query: &str) {
-        self.0.uri = uri(self.path(), query);
-        self.0.parameters = Parameters::read(query).expect("what was escaped can be read");
+        self.uri = uri(self.path(), query);
+        self.parameters = Parameters::read(query).expect("what was escaped can be read");
     }
 
     /// Returns the raw path and query.
@@ -389,7 +390,7 @@ impl Request {
     /// value, because no ACL token can have such a secret.
     pub fn set_token(&mut self, token: &Secret) {
         if HeaderValue::from_str(token.expose()).is_ok() {
-            self.0.headers.token = Some(token.clone());
+            self.headers.token = Some(token.clone());
         }
     }
 
@@ -397,7 +398,7 @@ impl Request {
     pub fn remove_token(&mut self) {
         let query = self.query_pairs_excluding(&["token"]).join("&");
         self.set_query(&query);
-        self.0.headers.token = None;
+        self.headers.token = None;
     }
 
     /// Strips the route prefix `path` and stores the decoded remainder, which [`Self::tail`]
@@ -405,9 +406,10 @@ impl Request {
     ///
     /// # Errors
     /// Fails if the remainder is not percent-encoded UTF-8.
-    pub fn strip(&mut self, path: &str) -> Result<(), MalformedRequest> {
+    pub fn strip(&self, path: &str) -> Result<(), MalformedRequest> {
         let rest = self.path().strip_prefix(path).unwrap_or_default();
-        self.0.tail = percent_decode(rest)?.into_owned();
+        let tail = percent_decode(rest)?;
+        self.0.tail.get_or_init(|| tail.into_owned());
         Ok(())
     }
 }
@@ -422,7 +424,7 @@ impl Deref for Request {
 
 impl DerefMut for Request {
     fn deref_mut(&mut self) -> &mut Content {
-        &mut self.0
+        Arc::make_mut(&mut self.0)
     }
 }
 
@@ -465,12 +467,23 @@ mod tests {
             .header(CACHE_CONTROL, value("max-age=3"));
         let (head, ()) = head.body(()).unwrap().into_parts();
         assert!(!buffer.is_unique());
-        let mut request = Request::new(head, Bytes::new(), Peer::Unix).unwrap();
+        let request = Request::new(head, Bytes::new(), Peer::Unix).unwrap();
         request.strip("/v1/kv/").unwrap();
         assert!(buffer.is_unique());
         assert_eq!((request.tail(), request.param("index")), ("a b", Some("7")));
         assert_eq!((request.token(), request.cache_control()), (Some("secret"), Some("max-age=3")));
         assert!(request.accepts_gzip());
+    }
+
+    #[test]
+    fn clones_share_their_content_until_one_changes() {
+        let head = http::Request::get("/v1/kv/a?index=7").body(()).unwrap();
+        let request = Request::new(head.into_parts().0, Bytes::new(), Peer::Unix).unwrap();
+        let mut clone = request.clone();
+        request.strip("/v1/kv/").unwrap();
+        assert!(Arc::ptr_eq(&request.0, &clone.0));
+        clone.unblock();
+        assert_eq!((request.uri(), clone.uri()), ("/v1/kv/a?index=7", "/v1/kv/a"));
     }
 
     #[test]

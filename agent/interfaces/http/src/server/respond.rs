@@ -163,12 +163,12 @@ impl Server {
         tokio::select! {
             // Prefer a ready response over the shutdown error.
             biased;
-            response = handling => response,
-            () = self.shutdown.cancelled(), if blocks => {
-                let current = Box::pin(self.read_before_upgrade(copy)).await;
-                current.unwrap_or_else(|| HttpError::Server(ServerError::ShuttingDown).into_response())
-            }
+            response = handling => return response,
+            () = self.shutdown.cancelled(), if blocks => {}
         }
+        // Inside `select!`, this would enlarge the future by the size of a response.
+        let current = Box::pin(self.read_before_upgrade(copy)).await;
+        current.unwrap_or_else(|| HttpError::Server(ServerError::ShuttingDown).into_response())
     }
 
     /// Ends a blocking query as its timeout would. Many clients give up a lock after one error.
@@ -205,4 +205,19 @@ fn body_until_shutdown(shutdown: CancellationToken, live: message::Live) -> toni
     let parts = live.0.take_until(shutdown.cancelled_owned());
     let frames = parts.map(|part| Ok::<_, Infallible>(Frame::data(part)));
     tonic::body::Body::new(StreamBody::new(frames))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each blocking query holds this future. The allocator's next size class is 25% larger.
+    #[test]
+    fn response_future_fits_in_one_kibibyte() {
+        fn result_size<A, B, C, F>(_: fn(A, B, C) -> F) -> usize {
+            size_of::<F>()
+        }
+        let bytes = result_size(Server::respond);
+        assert!(bytes <= 1024, "{bytes}");
+    }
 }
