@@ -153,6 +153,10 @@ sidecar_small() {
 bench_sidecar() {
   local TRUST=11111111-2222-3333-4444-555555555555.consul mode pairs=() peers=(Envoy relay) others=()
   local -A port=() pids=()
+  local modes="bulk small streams cps full rr rate idle stalled hole"
+  for mode in ${MODES:-}; do
+    declare -F "sidecar_$mode" > /dev/null || refuse "'$mode' in MODES is not a mode; use: $modes"
+  done
   if [ -n "${BEFORE:-}" ]; then
     peers=(before)
   elif command -v haproxy > /dev/null; then
@@ -163,5 +167,5 @@ bench_sidecar() {
   ulimit -n "$(ulimit -Hn)"
   certificates
   # Each with processes of its own, so that no figure depends on what was measured before.
-  for mode in ${MODES:-bulk small streams cps full rr rate idle stalled hole}; do "sidecar_$mode"; stop_all; done
+  for mode in ${MODES:-$modes}; do "sidecar_$mode"; stop_all; done
 }

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Figures beside other servers: one go, runs alternated, medians and ratios printed. Loopback only.
 #
-# usage: tests/bench/run.sh [dns|kv|memory|sidecar|http|cost|gateway|mesh-gateway|cluster|pool|acl|login|consul|register|restore|scale|recovery|views|template|surface|traffic|mesh|xds|replication|datacenters|health|churn|revocation|audit]...
+# usage: tests/bench/run.sh [dns|kv|memory|sidecar|http|cost|gateway|mesh-gateway|cluster|pool|acl|login|consul|register|restore|scale|recovery|views|template|surface|traffic|mesh|xds|replication|datacenters|health|churn|revocation|audit|builds|trios]...
 #        ROUNDS=5 SECONDS_EACH=5 BIN=directory of built binaries (or LICTOR_BIN_DIR)
 #        LOAD_BIN=directory of pump, mesh-load and traffic-load, if BIN lacks them
 #        BEFORE=directory of other binaries tests/bench/run.sh builds trios sidecar register http mesh      two builds of lictor side by side
@@ -33,14 +33,17 @@ here=$(cd "$(dirname "$0")" && pwd); root=$(cd "$here/../.." && pwd)
 [[ $* != datacenters && $* != xds ]] || ROUNDS=${ROUNDS:-20}
 [[ $* != replication && $* != gateway && $* != mesh-gateway ]] || ROUNDS=${ROUNDS:-3} SECONDS_EACH=${SECONDS_EACH:-3}
 ROUNDS=${ROUNDS:-5} SECONDS_EACH=${SECONDS_EACH:-5} BIN=${BIN:-${LICTOR_BIN_DIR:-}}
+[[ ! " $* " =~ \ (-h|--help)\  ]] || { sed -n '2,/^[^#]/s/^# \?//p' "$0"; exit; }
+[ $# -gt 0 ] || set -- dns kv memory sidecar cluster pool
+for file in "$here"/arguments.sh "$here"/bench-*.sh; do . "$file"; done
+check_arguments "$@"
 cd "$root"
 if [ -z "${BIN:-}" ]; then
   cargo build --quiet --release -p lictor -p lictor-sidecar -p lictor-tests
   BIN=${CARGO_TARGET_DIR:-target}/$(rustc -vV | sed -n 's/^host: //p')/release
 fi
-BIN=$(realpath "$BIN") LOAD_BIN=$(realpath "${LOAD_BIN:-$BIN}")
-[ $# -gt 0 ] || set -- dns kv memory sidecar cluster pool
-for file in "$here"/bench-*.sh; do . "$file"; done
+BIN=$(realpath -m "$BIN") LOAD_BIN=$(realpath -m "${LOAD_BIN:-$BIN}")
+check_programs "$@"
 # In a network of its own: the host's congestion control decides what loopback carries (bbr paces it), and ports are free.
 if [ -z "${IN_NETWORK:-}" ]; then
   [ -z "${BEFORE:-}" ] || BEFORE=$(realpath "$BEFORE")

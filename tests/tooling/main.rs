@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests panic on unexpected errors")]
 
+mod bench;
 mod ci;
 mod optimize;
 mod sandbox;

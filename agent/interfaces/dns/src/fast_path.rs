@@ -2,7 +2,7 @@
 //!
 //! Most queries are A or AAAA queries for an existing name. Their responses repeat the question and
 //! refer to it with compression pointers. Building records and a message costs several times as
-//! much as the lookup (see docs/performance.md).
+//! much as the lookup.
 //!
 //! INVARIANT: given the same randomness, [`answer_addresses`] writes exactly the same bytes as
 //! [`general::answer`]. A property test compares them.
