@@ -94,6 +94,8 @@ if [[ -v remedy ]]; then
 else
   record_profile "$profdata"
   say "building with the profile"
-  build --config "target.'cfg(all())'.rustflags=[\"-Cprofile-use=$profile\"]" "${programs[@]/#/--bin=}"
+  # The link option keeps hot and cold functions apart, so that fewer pages of code are resident.
+  flags="\"-Cprofile-use=$profile\", '-Clink-arg=-Wl,-z,keep-text-section-prefix'"
+  build --config "target.'cfg(all())'.rustflags=[$flags]" "${programs[@]/#/--bin=}"
 fi
 echo "$target/$host/dist"

@@ -100,7 +100,9 @@ fn profile_is_used_and_follows_the_source() {
         "other symbols: {printed}{log}"
     );
     let compilation = log.lines().find(|line| line.contains("-Cprofile-use=")).expect(&log);
-    assert!(compilation.contains("+crt-static") && compilation.contains("lto=fat"), "{log}");
+    for option in ["+crt-static", "lto=fat", "keep-text-section-prefix"] {
+        assert!(compilation.contains(option), "{option}: {log}");
+    }
 
     let (_, log) = workspace.optimize(&[]).unwrap();
     assert!(!log.contains("recording the profile") && !log.contains("Compiling"), "{log}");
