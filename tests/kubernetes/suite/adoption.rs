@@ -97,7 +97,11 @@ pub(crate) fn refused_callers_have_names(cluster: &Cluster) {
             Ok(log.lines().filter(|line| line.contains("denied")).collect())
         });
     }
-    wait_for_text("batch.NS ~api.NS - plaintext", || cluster.lictor(&["top", "-once"]));
+    // Calls reach api until batch's sidecar has the protected addresses. The row is then api's, which
+    // marks the other name as inferred.
+    wait_for_text("batch.NS api.NS - plaintext", || {
+        Ok(cluster.lictor(&["top", "-once"])?.replace('~', ""))
+    });
     wait_for_text("refused: \"batch.NS\" called \"api.NS\" without a route", || {
         Ok(cluster.lictor(&["doctor", "-security"]).unwrap_or_else(|output| output))
     });
