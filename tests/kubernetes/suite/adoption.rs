@@ -103,6 +103,8 @@ pub(crate) fn refused_callers_have_names(cluster: &Cluster) {
         Ok(cluster.lictor(&["top", "-once"])?.replace('~', ""))
     });
     wait_for_text("refused: \"batch.NS\" called \"api.NS\" without a route", || {
+        // A lookup records the violation, and the first one may precede the protection.
+        call(cluster, "deployment/batch", "http://api").expect_err("the caller has no intention");
         Ok(cluster.lictor(&["doctor", "-security"]).unwrap_or_else(|output| output))
     });
     let suggest = |flag| cluster.lictor(&["intention", "suggest", flag]);
