@@ -42,6 +42,7 @@ impl Outbound {
         if !self.cluster.state.snapshot.borrow().protected_addresses.contains(&canonical) {
             return Ok(());
         }
+        self.cluster.state.peer_names.report_refusal(canonical);
         let problem = format!("{to} belongs to the mesh, and this pod has no route to it");
         Err(Outcome::because(Class::Denied, Rule::PlaintextFallback.cite(&problem)))
     }

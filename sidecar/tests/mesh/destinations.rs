@@ -205,6 +205,15 @@ async fn plaintext_request_on_the_port_of_a_destination_is_reported_to_each_serv
     assert_eq!(lookups(), 1);
     setup.pair.server.restart();
     eventually("the new server gets the lookup", || async { lookups() > 1 }).await;
+
+    let before = lookups();
+    mesh.update_sidecar_config("visitor", |config| config.protected_addresses = vec![to.into()]);
+    let stream = tokio::sync::Mutex::new(stream);
+    eventually("the open connection is refused", || async {
+        get(&mut *stream.lock().await, "other.localhost").await.starts_with("HTTP/1.1 403")
+    })
+    .await;
+    eventually("the server learns of the refusal", || async { lookups() > before }).await;
 }
 
 #[tokio::test]

@@ -99,12 +99,9 @@ pub(crate) fn refused_callers_have_names(cluster: &Cluster) {
     }
     // Calls reach api until batch's sidecar has the protected addresses. The row is then api's, which
     // marks the other name as inferred.
-    wait_for_text("batch.NS api.NS - plaintext", || {
-        Ok(cluster.lictor(&["top", "-once"])?.replace('~', ""))
-    });
+    let rows = ["batch.NS ~api.NS - plaintext", "~batch.NS api.NS - plaintext"];
+    wait_for_any_text(&rows, || cluster.lictor(&["top", "-once"]));
     wait_for_text("refused: \"batch.NS\" called \"api.NS\" without a route", || {
-        // A lookup records the violation, and the first one may precede the protection.
-        call(cluster, "deployment/batch", "http://api").expect_err("the caller has no intention");
         Ok(cluster.lictor(&["doctor", "-security"]).unwrap_or_else(|output| output))
     });
     let suggest = |flag| cluster.lictor(&["intention", "suggest", flag]);
@@ -139,11 +136,15 @@ pub(crate) fn doctor(cluster: &Cluster) -> String {
 
 /// `NS` in `text` stands for the namespace. Any run of whitespace counts as one space.
 pub(crate) fn wait_for_text(text: &str, read: impl Fn() -> Result<String, String>) {
-    let text = text.replace("NS", NAMESPACE);
-    eventually(&text, 90, || {
+    wait_for_any_text(&[text], read);
+}
+
+fn wait_for_any_text(texts: &[&str], read: impl Fn() -> Result<String, String>) {
+    let texts = Vec::from_iter(texts.iter().map(|text| text.replace("NS", NAMESPACE)));
+    eventually(&texts.join(" or "), 90, || {
         let output = read()?;
         let words = Vec::from_iter(output.split_whitespace()).join(" ");
-        words.contains(&text).then_some(()).ok_or(output)
+        texts.iter().any(|text| words.contains(text)).then_some(()).ok_or(output)
     });
 }
 

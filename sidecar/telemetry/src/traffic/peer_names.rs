@@ -42,6 +42,7 @@ struct Entry {
     name: AddressName,
     stored: Instant,
     needs_retry: bool,
+    refusal_reported: Option<Instant>,
 }
 
 impl Cache {
@@ -75,6 +76,24 @@ impl PeerNames {
         let cache = self.cache.borrow();
         let name = cache.get(address, MAX_AGE).map(|entry| entry.name.clone());
         cache.is_supported?.then(|| name.unwrap_or_default())
+    }
+
+    /// Servers record a refused call from its lookup. The call itself causes none if the name is
+    /// cached or its connection is already counted, which can predate the protection of `address`.
+    pub fn report_refusal(&self, address: SocketAddr) {
+        let mut is_due = true;
+        self.cache.send_if_modified(|cache| {
+            if let Some(Entry { refusal_reported, .. }) = cache.entries.get_mut(&address) {
+                is_due = refusal_reported.is_none_or(|at| at.elapsed() >= REFRESH_AGE);
+                if is_due {
+                    *refusal_reported = Some(Instant::now());
+                }
+            }
+            false
+        });
+        if is_due {
+            self.queue_lookup(address);
+        }
     }
 
     pub(crate) fn queue_lookup(&self, address: SocketAddr) {
@@ -114,9 +133,11 @@ impl PeerNames {
                 entries.clear();
             }
             for (address, name) in addresses.iter().zip(names) {
-                let needs_retry =
-                    address.port() == 0 && name.name.is_empty() && !entries.contains_key(address);
-                entries.insert(*address, Entry { name, stored: now, needs_retry });
+                let old = entries.get(address);
+                let needs_retry = address.port() == 0 && name.name.is_empty() && old.is_none();
+                let refusal_reported = old.and_then(|it| it.refusal_reported);
+                let entry = Entry { name, stored: now, needs_retry, refusal_reported };
+                entries.insert(*address, entry);
             }
         });
         self.wanted.send_modify(|wanted| addresses.iter().for_each(|it| _ = wanted.remove(it)));
@@ -143,6 +164,20 @@ mod tests {
         let (found, _) =
             tokio::join!(names.find(([10, 0, 0, 1], 0).into()), timeout(MAX_AGE, respond));
         assert_eq!((found, start.elapsed()), (Some(job), RETRY_DELAY));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refusal_is_looked_up_once_despite_a_cached_name() {
+        let (names, address) = (PeerNames::default(), SocketAddr::from(([10, 0, 0, 1], 80)));
+        let lookups_after_refusal = || {
+            names.store(&[address], vec![AddressName::default()]);
+            names.report_refusal(address);
+            names.wait_for_lookups().now_or_never()
+        };
+        assert_eq!(lookups_after_refusal(), Some(vec![address]));
+        assert_eq!(lookups_after_refusal(), None);
+        advance(REFRESH_AGE).await;
+        assert_eq!(lookups_after_refusal(), Some(vec![address]));
     }
 
     #[tokio::test(start_paused = true)]
