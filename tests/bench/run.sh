@@ -64,8 +64,10 @@ spawn() { "$@" >> "$work/log" 2>&1 & started+=($!); }
 stop_all() { for pid in "${started[@]:-}"; do [ -n "$pid" ] && kill "$pid" 2>/dev/null || true; done; wait 2>/dev/null || true; started=(); }
 trap 'stop_all; rm -rf "$work"' EXIT
 wait_for() { for _ in $(seq 600); do "$@" >/dev/null 2>&1 && return; sleep 0.1; done; echo "gave up on: $*; $(tail -3 "$work/log")" >&2; exit 1; }
-median() { sort -g | awk '{ v[NR] = $1 } END { printf "%.4g", NR % 2 ? v[(NR + 1) / 2] : (v[NR / 2] + v[NR / 2 + 1]) / 2 }'; }
-spread() { sort -g | awk 'NR == 1 { a = $1 } { b = $1 } END { printf "%.4g to %.4g", a, b }'; }
+# %g would print a large rate with an exponent.
+awk_figure='function figure(x) { return sprintf(x >= 1000 ? "%.0f" : "%.4g", x) }'
+median() { sort -g | awk "$awk_figure"' { v[NR] = $1 } END { printf "%s", figure(NR % 2 ? v[(NR + 1) / 2] : (v[NR / 2] + v[NR / 2 + 1]) / 2) }'; }
+spread() { sort -g | awk "$awk_figure"' NR == 1 { a = $1 } { b = $1 } END { printf "%s to %s", figure(a), figure(b) }'; }
 # CPU seconds that processes have used so far: unlike throughput, hardly touched by what else the machine does
 cpu() { for pid in "$@"; do sed 's/.*) //' "/proc/$pid/stat"; done | awk -v hz="$(getconf CLK_TCK)" '{ s += $12 + $13 } END { print s / hz }'; }
 # How long a command takes; what it prints goes into the log
