@@ -15,19 +15,34 @@ import (
 	"testing/fstest"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apimachinery/pkg/util/yaml"
+	gateway "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/gateway-api/conformance"
 	reports "sigs.k8s.io/gateway-api/conformance/apis/v1"
 	"sigs.k8s.io/gateway-api/conformance/tests"
 	"sigs.k8s.io/gateway-api/conformance/utils/suite"
+	"sigs.k8s.io/gateway-api/pkg/features"
 )
 
 // build.sh builds this image.
 const echoImage = "localhost/lictor-test-echo:1"
 
+// If one of these profiles is selected, all its core tests must run.
+var requiredProfiles = []suite.ConformanceProfile{
+	suite.GatewayHTTPConformanceProfile,
+	suite.MeshHTTPConformanceProfile,
+	suite.MeshGRPCConformanceProfile,
+}
+
 // summary is printed last, after the testing package has listed every subtest.
 var summary strings.Builder
+
+// testResults holds the names of the tests that ran.
+type testResults struct {
+	passed, failed sets.Set[string]
+}
 
 func TestMain(m *testing.M) {
 	status := m.Run()
@@ -42,10 +57,19 @@ func TestConformance(t *testing.T) {
 		t.Fatal(err)
 	}
 	options.ManifestFS = []fs.FS{manifests}
-	passed := sets.New[string]()
+	var class gateway.GatewayClass
+	if err := options.Client.Get(t.Context(), types.NamespacedName{Name: options.GatewayClassName}, &class); err != nil {
+		t.Fatal(err)
+	}
+	if err := selectFeatures(&options.ConfigurableOptions, class.Status.SupportedFeatures); err != nil {
+		t.Fatal(err)
+	}
+	results := testResults{passed: sets.New[string](), failed: sets.New[string]()}
 	options.Hook = func(t *testing.T, test suite.ConformanceTest, _ *suite.ConformanceTestSuite) {
-		if !t.Failed() && !t.Skipped() {
-			passed.Insert(test.ShortName)
+		if t.Failed() {
+			results.failed.Insert(test.ShortName)
+		} else if !t.Skipped() {
+			results.passed.Insert(test.ShortName)
 		}
 	}
 	// The hook is not synchronized, and parallel tests would overload a small machine.
@@ -60,7 +84,14 @@ func TestConformance(t *testing.T) {
 		// The report is available only after the cleanup that Run registers.
 		t.Cleanup(func() {
 			summarize(t, run)
-			requireCoreHTTPTests(t, passed)
+			if run.SupportedFeatures.Has(features.SupportMesh) {
+				summarizeExtendedMeshTests(results)
+			}
+			for _, profile := range requiredProfiles {
+				if slices.Contains(options.ConformanceProfiles, profile.Name) {
+					requireCoreTests(t, profile, results.passed)
+				}
+			}
 		})
 	}
 	if err := run.Run(t, tests.ConformanceTests); err != nil {
@@ -68,7 +99,28 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// localManifests returns the suite's manifests, changed so that no pod needs the internet.
+// selectFeatures enables the GatewayClass's features and the mesh features, unless --supported-features is set.
+// The features Gateway and Mesh also install base resources, so each is enabled only if its tests are selected.
+func selectFeatures(options *suite.ConfigurableOptions, classFeatures []gateway.SupportedFeature) error {
+	if options.RunTest != "" {
+		// The suite then installs only the base resources of that test.
+		options.ConformanceProfiles = nil
+	} else if len(options.ConformanceProfiles) == 0 {
+		return errors.New("no tests are selected; set --conformance-profiles or --run-test")
+	}
+	if len(options.SupportedFeatures) > 0 {
+		return nil
+	}
+	supported := sets.New(meshFeatures...)
+	for _, feature := range classFeatures {
+		supported.Insert(features.FeatureName(feature.Name))
+	}
+	// The suite adds these two again as core features of the selected profiles.
+	options.SupportedFeatures = sets.List(supported.Delete(features.SupportGateway, features.SupportMesh))
+	return nil
+}
+
+// localManifests returns the suite's manifests, changed so that no pod needs the internet and the mesh pods get sidecars.
 func localManifests() (fs.FS, error) {
 	files := fstest.MapFS{}
 	err := fs.WalkDir(conformance.Manifests, ".", func(path string, _ fs.DirEntry, err error) error {
@@ -104,11 +156,17 @@ func localizeManifest(manifest []byte) ([]byte, error) {
 			continue
 		}
 		useLocalImages(object.Object)
-		document, err := json.Marshal(object.Object)
+		objects, err := joinMesh(object)
 		if err != nil {
 			return nil, err
 		}
-		output = fmt.Appendf(output, "---\n%s\n", document)
+		for _, object := range objects {
+			document, err := json.Marshal(object)
+			if err != nil {
+				return nil, err
+			}
+			output = fmt.Appendf(output, "---\n%s\n", document)
+		}
 	}
 }
 
@@ -124,6 +182,9 @@ func useLocalImages(value any) {
 			value["imagePullPolicy"] = "Never"
 			if strings.Contains(image, "/echo-basic:") {
 				value["image"] = echoImage
+			} else if strings.Contains(image, "/echo-advanced:") {
+				value["image"] = echoImage
+				value["command"] = []any{"/bin/echo-mesh"}
 			}
 		}
 		for _, field := range value {
@@ -164,17 +225,17 @@ func summarizeNames(title string, names []string) {
 	}
 }
 
-// requireCoreHTTPTests uses the suite's list of tests, because the report omits tests that did not run.
-func requireCoreHTTPTests(t *testing.T, passed sets.Set[string]) {
+// requireCoreTests uses the suite's list of tests, because the report omits tests that did not run.
+func requireCoreTests(t *testing.T, profile suite.ConformanceProfile, passed sets.Set[string]) {
 	var missing []string
 	for _, test := range tests.ConformanceTests {
-		isCore := suite.GatewayHTTPConformanceProfile.CoreFeatures.HasAll(test.Features...)
+		isCore := profile.CoreFeatures.HasAll(test.Features...)
 		if isCore && !passed.Has(test.ShortName) {
 			missing = append(missing, test.ShortName)
 		}
 	}
 	if len(missing) > 0 {
 		t.Fail()
-		fmt.Fprintf(&summary, "Core HTTP tests that failed, were skipped or did not run: %s\n", strings.Join(missing, ", "))
+		fmt.Fprintf(&summary, "Core %s tests that failed, were skipped or did not run: %s\n", profile.Name, strings.Join(missing, ", "))
 	}
 }
