@@ -550,6 +550,10 @@ gatewayAPI:
   # If false, in a cluster with that API, the operator may still mark the statuses of its Gateways as disabled.
   # @schema [true, false, null]
   enabled: null
+  # If true, HTTPRoutes and GRPCRoutes can attach to Services, and transparent pods follow them. This needs no access to
+  # Secrets or Deployments, and works without gatewayAPI.enabled. If null, it is on whenever gatewayAPI.enabled is.
+  # @schema [true, false, null]
+  meshRoutes: null
   # GatewayClasses that the operator creates if they do not exist. It does not change a class of another controller.
   # @schema {items: {type: string, maxLength: 253, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$"}}
   classNames: [lictor, consul]

@@ -113,9 +113,12 @@ async fn clean_up_release(
             sleep(RETRY_INTERVAL).await;
             check_uninstalled(client, config).await?;
         }
-        if config.gateway_api.enabled {
-            let retired =
-                timeout(STATUSES_TIMEOUT, Box::pin(gateways::retire_statuses(client))).await;
+        if config.gateway_api.has_routes() {
+            let retired = timeout(
+                STATUSES_TIMEOUT,
+                Box::pin(gateways::retire_statuses(client, &gateways::ALL_KINDS)),
+            )
+            .await;
             if let Err(error) = retired.map_err(BoxError::from).and_then(|it| Ok(it?)) {
                 tracing::warn!(%error, "failed to update the statuses of the Gateway API's objects");
             }

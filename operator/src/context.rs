@@ -4,7 +4,7 @@ pub mod chains;
 pub mod rebuild;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::AtomicBool},
 };
 
@@ -13,7 +13,7 @@ use kube::{
     Client,
     runtime::events::{Event, EventType, Recorder, Reporter},
 };
-use lictor_api::{contract::OPERATOR, names::prefix};
+use lictor_api::{contract::OPERATOR, names::prefix, types::attached_route::OverriddenEntry};
 use lictor_injection::intentions::Intentions;
 use lictor_operator_base::{claims::Owners, config::Config, protocols::ServiceProtocols};
 use tokio::sync::watch;
@@ -74,6 +74,8 @@ pub struct Context<S> {
     /// For each registered pod, the ports that accept traffic without mTLS and the Services that
     /// select the pod.
     pub pod_exposures: watch::Sender<PodExposures>,
+    /// The warning for each router and splitter that a route on a Service overrides.
+    pub overridden_entries: watch::Sender<BTreeMap<OverriddenEntry, String>>,
     /// Shares the current intentions with the webhook.
     pub intentions: Arc<Intentions>,
     /// Whether some config entries may still carry this cluster's former name in their metadata.
@@ -102,6 +104,7 @@ impl<S> Context<S> {
             protocols: watch::Sender::new(None),
             chain_only_services: watch::Sender::new(BTreeSet::new()),
             pod_exposures: watch::Sender::new(PodExposures::default()),
+            overridden_entries: watch::Sender::default(),
             intentions: Arc::default(),
             has_former_entries: AtomicBool::new(true),
             rebuild: Progress::default(),

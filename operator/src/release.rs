@@ -378,7 +378,7 @@ pub async fn set_owner_references(client: &Client, config: &Config) -> Result<()
                 let Some(binding) = binding.owner_ref(&last_binding.kind) else { continue };
                 for role in &of_last {
                     let is_optional =
-                        !config.gateway_api.enabled && role.name == of_gateways[0].name;
+                        !config.gateway_api.has_routes() && role.name == of_gateways[0].name;
                     match role.set_owner(client, &binding).await {
                         Err(kube::Error::Api(status))
                             if is_optional && matches!(status.code, 403 | 404) => {}

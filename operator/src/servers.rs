@@ -7,6 +7,7 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use lictor_api::types::{
+    attached_route::AttachedRoutesReport,
     catalog::Node,
     claim::{Claim, ClaimChanges},
     gateway::GatewayReport,
@@ -152,6 +153,11 @@ pub trait Servers: Send + Sync + 'static {
 
     /// Reads the registered gateways, with the targets that deny them.
     fn gateway_report(&self) -> impl Future<Output = Result<GatewayReport, ServersError>> + Send;
+
+    /// Reads the routes that are attached to the Services of all Kubernetes clusters.
+    fn attached_routes(
+        &self,
+    ) -> impl Future<Output = Result<AttachedRoutesReport, ServersError>> + Send;
 
     /// Reads the security profile and its exceptions.
     fn security_settings(

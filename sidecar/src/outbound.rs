@@ -12,6 +12,7 @@
 //!
 //! The connections of an upstream with HTTP routes are served request by request (see [`http`]).
 
+mod attached;
 mod destination;
 mod forward;
 mod gateway_stream;
@@ -20,6 +21,7 @@ mod passthrough;
 pub(crate) mod redirected;
 mod replay;
 pub(crate) mod request;
+pub(crate) mod route_actions;
 mod router;
 mod routes;
 
@@ -43,7 +45,13 @@ use socket2::SockRef;
 use tokio::{net::TcpStream, sync::watch};
 
 use self::destination::Destination;
-use self::{destination::EndpointChooser, http::FindRouter, replay::ReplayBuffer, router::Router};
+use self::{
+    attached::AttachedRoutes,
+    destination::EndpointChooser,
+    http::{FindRouter, HttpRoutes},
+    replay::ReplayBuffer,
+    router::Router,
+};
 use crate::{
     config::Limits,
     control::{snapshot::Snapshot, state::State},
@@ -60,7 +68,7 @@ use crate::{
 pub(crate) struct Outbound {
     pub(crate) cluster: Arc<ClusterHandle>,
     /// `None` if the upstream is proxied as TCP.
-    router: watch::Sender<Option<Arc<Router>>>,
+    routes: watch::Sender<Option<HttpRoutes>>,
     drain: Drain,
     open: ConnectionCounter,
     group: Group,
@@ -79,8 +87,8 @@ impl Outbound {
     pub(crate) fn new(service: &str, state: Arc<State>, limits: Limits, drain: Drain) -> Self {
         let cluster = Arc::new(ClusterHandle::new(service, state, limits, drain.tasks.clone()));
         let (open, chooser) = (ConnectionCounter::new(), EndpointChooser::default());
-        let router = watch::Sender::default();
-        Self { cluster, router, drain, open, group: Group::unique(), chooser }
+        let routes = watch::Sender::default();
+        Self { cluster, routes, drain, open, group: Group::unique(), chooser }
     }
 
     /// Replaces the endpoints and the routes of the upstream, whose ID in `snapshot` is `id`. Open
@@ -91,23 +99,36 @@ impl Outbound {
             |routes| Router::build(routes, previous.as_ref(), &self.cluster, &snapshot.clusters);
         // Set the router first, because early connections wait for the endpoints and then choose
         // between HTTP and TCP.
-        self.router.send_replace(snapshot.routes.get(id).map(build));
+        self.routes.send_replace(snapshot.routes.get(id).map(build).map(HttpRoutes::Chain));
+        self.cluster.update(Some(target));
+    }
+
+    /// Like [`Self::update`], for a Service port whose attached routes replace its own.
+    fn attach(&self, target: &Arc<Target>, routes: AttachedRoutes) {
+        self.routes.send_replace(Some(HttpRoutes::Attached(Arc::new(routes))));
         self.cluster.update(Some(target));
     }
 
     /// Makes the HTTP connections of a removed upstream close after their next request.
     pub(crate) fn retire(&self) {
-        self.router.send_replace(None);
+        self.routes.send_replace(None);
     }
 
     pub(crate) fn router(&self) -> Option<Arc<Router>> {
-        self.router.borrow().clone()
+        match &*self.routes.borrow() {
+            Some(HttpRoutes::Chain(router)) => Some(Arc::clone(router)),
+            Some(HttpRoutes::Attached(_)) | None => None,
+        }
+    }
+
+    fn http_routes(&self) -> Option<HttpRoutes> {
+        self.routes.borrow().clone()
     }
 
     /// Proxies one connection that the upstream's own listener has accepted.
     pub(crate) fn serve_listener(self: Arc<Self>, accepted: Accepted) -> impl Future<Output = ()> {
         let upstream = Arc::clone(&self);
-        let find_router = || -> FindRouter { Box::new(move || upstream.router()) };
+        let find_router = || -> FindRouter { Box::new(move || upstream.http_routes()) };
         self.serve(accepted, Destination::Any, find_router)
     }
 
@@ -192,7 +213,7 @@ impl Outbound {
             // The catalog name arrives with the endpoints.
             record.service = self.cluster.service_label();
         }
-        let router = self.router().filter(|_| is_routed);
+        let router = self.http_routes().filter(|_| is_routed);
         // For HTTP, an upstream's own limit applies to the connections to its instances.
         let limit = match router {
             Some(_) => self.cluster.limits.max_connections,
@@ -278,7 +299,11 @@ impl Outbound {
             return Err(Outcome::because(Class::TooMany, reason));
         };
         // Each HTTP request has an admission of its own.
-        self.group.admit(if self.router().is_some() { Work::Request } else { Work::Transfer })?;
+        self.group.admit(if self.routes.borrow().is_some() {
+            Work::Request
+        } else {
+            Work::Transfer
+        })?;
         Ok(counted)
     }
 

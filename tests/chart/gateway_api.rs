@@ -196,3 +196,24 @@ fn turning_the_feature_off_keeps_the_permissions_for_statuses() {
         assert_eq!(render.contains(" gateways/status"), expected, "{value} {api}");
     }
 }
+
+#[test]
+#[ignore = "needs helm"]
+fn mesh_routes_follow_the_gateway_api_or_stand_alone() {
+    let helm = helm();
+    for (values, expected) in [
+        ("enabled: true", json!(true)),
+        ("enabled: true, meshRoutes: false", json!(false)),
+        ("enabled: false", Value::Null),
+    ] {
+        let (settings, _) = gateway_settings(&helm, &format!("gatewayAPI: {{{values}}}"));
+        assert_eq!(settings["meshRoutes"], expected, "{values}");
+    }
+    let (settings, render) = gateway_settings(&helm, "gatewayAPI: {meshRoutes: true}");
+    assert_eq!(settings, json!({"meshRoutes": true}));
+    let plain = render_values(&helm, "{}").unwrap();
+    let rules = render.lines().filter(|it| it.contains("verbs:") && it.contains("apiGroups:"));
+    let added = Vec::from_iter(rules.filter(|it| !plain.contains(it)));
+    assert!(added.iter().any(|it| it.contains("httproutes/status")), "{added:#?}");
+    assert!(added.iter().all(|it| it.contains("[gateway.networking.k8s.io]")), "{added:#?}");
+}

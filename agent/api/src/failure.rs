@@ -71,6 +71,8 @@ pub enum UnappliedCause {
     EnvoyOnly,
     /// No terminating gateway links the entry's `Destination`.
     UnlinkedDestination,
+    /// A route that is attached to a Kubernetes Service takes precedence.
+    AttachedRoute,
     /// Any other cause, including one that only a newer version knows.
     #[default]
     #[serde(other)]

@@ -9,6 +9,7 @@
 
 pub mod acl;
 pub mod agent;
+pub mod attached_route;
 pub mod catalog;
 mod check;
 pub mod claim;

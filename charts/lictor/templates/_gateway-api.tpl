@@ -32,6 +32,9 @@
 {{- $_ := unset (. | default dict) "apiGateway" }}
 {{- end }}
 {{- end }}
+{{- if kindIs "invalid" $api.meshRoutes }}
+{{- $_ := set $api "meshRoutes" (eq (toString $api.enabled) "true") }}
+{{- end }}
 {{- if $api.enabled }}
 {{- include "lictor.checkGatewayReplicas" $root }}
 {{- range $key, $types := dict "loadBalancerClass" "LoadBalancer" "loadBalancerSourceRanges" "LoadBalancer" "externalTrafficPolicy" "LoadBalancer or NodePort" }}
@@ -143,6 +146,7 @@ schema cannot check the content of a YAML string. All scalars are therefore conv
 {{- end }}
 {{- $config := dict
   "enabled" true
+  "meshRoutes" $api.meshRoutes
   "classNames" $api.classNames
   "replicas" (int $api.replicas)
   "resources" (include "lictor.resources" $api.resources | fromYaml)

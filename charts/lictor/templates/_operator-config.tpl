@@ -90,6 +90,8 @@
 {{- end }}
 {{- if .Values.gatewayAPI.enabled }}
 {{- $_ := set $config "gatewayApi" (include "lictor.gatewayConfig" . | fromJson) }}
+{{- else if .Values.gatewayAPI.meshRoutes }}
+{{- $_ := set $config "gatewayApi" (dict "meshRoutes" true) }}
 {{- end }}
 {{- if not (include "lictor.replacesPods" .) }}
 {{- $_ := set $config.inject "keepUnprotectedPods" true }}

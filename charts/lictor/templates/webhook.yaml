@@ -91,6 +91,9 @@ webhooks:
         expression: >-
           request.resource.resource != 'services'
           || has(oldObject.metadata.annotations) && 'lictor.dev/gateway' in oldObject.metadata.annotations
+    {{- else if .Values.gatewayAPI.meshRoutes }}
+      # Rejects the edits that would stop a serving route.
+      - {apiGroups: [gateway.networking.k8s.io], apiVersions: ["*"], resources: [grpcroutes, httproutes], operations: [UPDATE], scope: Namespaced}
     {{- end }}
     matchPolicy: Equivalent
     reinvocationPolicy: Never

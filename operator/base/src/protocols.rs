@@ -98,6 +98,11 @@ pub fn declared_protocol(port: &ServicePort) -> Option<PortProtocol> {
     parse_protocol(port.app_protocol.as_deref()?)
 }
 
+/// Returns the protocol in a port name of the form `PROTOCOL` or `PROTOCOL-SUFFIX`.
+pub fn protocol_in_name(name: &str) -> Option<PortProtocol> {
+    parse_protocol(name).or_else(|| parse_protocol(name.split_once('-')?.0))
+}
+
 /// Returns the protocols that the Services which select `pod` declare for its ports.
 pub fn declared_protocols(pod: &Pod, services: &[&Service]) -> PortProtocols {
     let mut declared = BTreeMap::<u16, PortProtocol>::new();

@@ -1,7 +1,9 @@
-//! Attaches routes to the listeners of their parents.
+//! Attaches routes to the listeners of Gateways and to the ports of Services.
 
 mod limits;
 mod parent;
+mod ports;
+mod service;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +13,10 @@ use std::{
 use lictor_api::types::gateway_api::{Attachment, ObjectName, Record, RouteRecord};
 use lictor_operator_base::contract::GATEWAY_CONTROLLER;
 
-use self::parent::{Parent, bind};
+use self::{
+    parent::{Parent, bind},
+    service::ServiceAttacher,
+};
 use crate::{
     backend_tls::TlsBackends,
     backends::resolve_backends,
@@ -44,9 +49,11 @@ pub(super) fn attach_routes<'a>(
     let mut routes: Vec<&'a Route> = kinds.into_iter().flat_map(BTreeMap::values).collect();
     routes.sort_by_key(|&route| (route.created, &route.key.name));
     let tls_backends = TlsBackends::new(inputs.tls_policies);
+    let mut attacher = ServiceAttacher::new(inputs, &routes);
     for route in routes {
         let mut parents = find_parents(route, inputs, &positions, gateways);
-        if parents.is_empty() {
+        let mut services = attacher.find_parents(route);
+        if parents.is_empty() && services.is_empty() {
             if route.status.parents.iter().any(|it| it.controller_name == GATEWAY_CONTROLLER) {
                 outputs.route_statuses.insert(route.key.clone(), Vec::new());
             }
@@ -57,10 +64,15 @@ pub(super) fn attach_routes<'a>(
             let gateway = &mut gateways[parent.gateway];
             gateway.has_name_of_backend |= backends.any(|it| it.service == gateway.name);
         }
+        // Other callers would lend their identities to a backend that they have not chosen.
+        let has_other_callers =
+            !parents.is_empty() || services.iter().any(|it| it.is_local_to(route));
+        let grants = has_other_callers.then_some(grants);
         let (mut record, unresolved) =
             resolve_backends(route, inputs.services, grants, &tls_backends);
         if !record.rules.is_empty() {
             record.attachments = attachments(&bindings(&parents), gateways);
+            attacher.admit(route, &mut record, &mut services);
             limits::admit(&mut record, &mut parents, gateways);
         }
         for ((gateway, listener), hostnames) in bindings(&parents) {
@@ -68,8 +80,9 @@ pub(super) fn attach_routes<'a>(
         }
         let statuses =
             parents.iter().map(|it| it.status(route, &gateways[it.gateway], unresolved.as_ref()));
-        outputs.route_statuses.insert(route.key.clone(), statuses.collect());
-        if !record.attachments.is_empty() {
+        let of_services = services.iter().map(|it| attacher.status(route, it, unresolved.as_ref()));
+        outputs.route_statuses.insert(route.key.clone(), statuses.chain(of_services).collect());
+        if !(record.attachments.is_empty() && record.services.is_empty()) {
             outputs.backend_uses.push(backend_use(route, &record));
             outputs.records.insert(route.key.clone(), Arc::new(Record::Route(record)));
         }
@@ -131,6 +144,7 @@ fn backend_use(route: &Route, record: &RouteRecord) -> BackendUse {
         route: route.reference(),
         gateways: distinct(record.attachments.iter().map(|it| &it.gateway)),
         services: distinct(record.backends.iter().map(|it| &it.service)),
+        parents: distinct(record.services.iter().map(|it| &it.service)),
     }
 }
 

@@ -17,10 +17,11 @@ use crate::{
 };
 
 /// Returns the record of a route without attachments, and the problem of its first invalid backend.
+/// `grants` is `None` if the route needs none.
 pub(super) fn resolve_backends(
     route: &Route,
     services: &ObjectMap<BackendService>,
-    grants: &Grants<'_>,
+    grants: Option<&Grants<'_>>,
     tls_backends: &TlsBackends<'_>,
 ) -> (RouteRecord, Option<Problem>) {
     let (mut rules, mut backends, mut unresolved) = (Vec::new(), BTreeSet::new(), None);
@@ -50,18 +51,20 @@ pub(super) fn resolve_backends(
         rules.extend(template);
     }
     let backends = backends.into_iter().collect();
-    (RouteRecord { created: route.created, attachments: Vec::new(), rules, backends }, unresolved)
+    (RouteRecord { created: route.created, rules, backends, ..RouteRecord::default() }, unresolved)
 }
 
 fn resolve(
     route: &RecordKey,
     Backend { service: name, port }: &Backend,
     services: &ObjectMap<BackendService>,
-    grants: &Grants<'_>,
+    grants: Option<&Grants<'_>>,
     tls_backends: &TlsBackends<'_>,
 ) -> Result<BackendReference, Problem> {
     // The grant comes first, so that a status reveals nothing about another namespace's Services.
-    grants.check((route.kind, route.name.namespace.as_str()), "Service", name)?;
+    if let Some(grants) = grants {
+        grants.check((route.kind, route.name.namespace.as_str()), "Service", name)?;
+    }
     let invalid = |reason: &'static str, problem: &str| {
         Problem::new(reason, format!("the Service {} {problem}", quote_object(name)))
     };

@@ -6,9 +6,13 @@ use crate::{objects::Condition, problem::Problem};
 
 pub(super) const ACCEPTED: &str = "Accepted";
 pub(super) const CONFLICTED: &str = "Conflicted";
+/// Names the callers of a Service that bypass its route.
+pub(super) const IGNORED_BY_CALLERS: &str = "lictor.dev/IgnoredByCallers";
 /// Warns about a valid CORS filter that allows credentials from every origin.
 pub(super) const INSECURE_CORS: &str = "lictor.dev/InsecureCORS";
 pub(super) const OVERLAPPING_TLS: &str = "OverlappingTLSConfig";
+/// Names the routers and splitters that the requests of a Service's route skip.
+pub(super) const OVERRIDES_ENTRIES: &str = "lictor.dev/OverridesConfigEntries";
 pub(super) const PARTIALLY_INVALID: &str = "PartiallyInvalid";
 pub(super) const PROGRAMMED: &str = "Programmed";
 pub(super) const RESOLVED_REFS: &str = "ResolvedRefs";

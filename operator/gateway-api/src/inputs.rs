@@ -1,10 +1,17 @@
 //! The cluster state from which gateways are computed.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
-use lictor_api::types::{gateway_api::Record, kubernetes::PortProtocol};
+use lictor_api::types::{
+    attached_route::OverriddenEntry,
+    gateway_api::{ObjectName, Record, RecordKey},
+    kubernetes::PortProtocol,
+};
 use lictor_operator_base::{
     contract::GATEWAY_OWNER, pod::tcp_service_ports, protocols::declared_protocol,
 };
@@ -44,12 +51,28 @@ pub struct Inputs<'a> {
     pub feature_level: u32,
     /// The ports that a gateway's pod needs for itself.
     pub reserved_ports: &'a [u16],
+    /// `None` if routes cannot attach to Services.
+    pub service_conflicts: Option<&'a ServiceConflicts>,
+}
+
+/// By route and parent Service.
+pub type ServiceConflicts = BTreeMap<(RecordKey, ObjectName), RouteConflicts>;
+
+/// The settings and callers that compete with a route on a Service.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RouteConflicts {
+    pub overridden_entries: Vec<OverriddenEntry>,
+    /// The services and workloads with an explicit upstream for one of the Service's mesh services.
+    pub upstream_callers: BTreeSet<String>,
+    /// The workloads whose sidecars are too old for attached routes.
+    pub old_sidecars: Arc<BTreeSet<String>>,
 }
 
 /// The parts of a Service that routes depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackendService {
     pub(super) is_external_name: bool,
+    pub(super) is_headless: bool,
     /// The Gateway for which the operator has created the Service.
     pub(super) gateway: Option<String>,
     /// Only the TCP ports.
@@ -73,10 +96,12 @@ impl BackendService {
                 declared: declared_protocol(port),
             })
         });
+        let cluster_ip = service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref());
         let gateway = service.annotations().get(GATEWAY_OWNER).cloned();
         Self {
             gateway,
             is_external_name: service_type == Some("ExternalName"),
+            is_headless: cluster_ip == Some("None"),
             ports: ports.collect(),
         }
     }

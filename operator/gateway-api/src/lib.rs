@@ -2,7 +2,7 @@
 //! statuses. Performs no I/O.
 //!
 //! INVARIANT: a record refers to another namespace's Service or Secret only if a ReferenceGrant
-//! allows it.
+//! allows it. The exception is a route that only the pods of its own namespace follow.
 
 #![forbid(unsafe_code)]
 
@@ -34,7 +34,7 @@ mod workload;
 
 pub use self::{
     certificate::read_certificate,
-    inputs::{BackendService, Inputs, ObjectMap},
+    inputs::{BackendService, Inputs, ObjectMap, RouteConflicts, ServiceConflicts},
     names::requested_name,
     outputs::{BackendUse, Outputs},
     retired::retired_statuses,

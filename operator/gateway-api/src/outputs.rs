@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use lictor_api::types::gateway_api::{ObjectName, Record, RecordKey};
 
 use crate::{
-    conditions::{PARTIALLY_INVALID, UNSUPPORTED_FIELD},
+    conditions::{IGNORED_BY_CALLERS, PARTIALLY_INVALID, UNSUPPORTED_FIELD},
     inputs::ObjectMap,
     objects::{Condition, GatewayClassStatus, GatewayStatus, RouteParentStatus},
     workload::WorkloadSpec,
@@ -37,7 +37,8 @@ impl Outputs {
     pub fn unhealthy_objects(&self) -> impl Iterator<Item = String> {
         let is_problem = |it: &&Condition| {
             it.status == "False"
-                || [PARTIALLY_INVALID, UNSUPPORTED_FIELD].contains(&it.r#type.as_str())
+                || [PARTIALLY_INVALID, UNSUPPORTED_FIELD, IGNORED_BY_CALLERS]
+                    .contains(&it.r#type.as_str())
         };
         let gateways =
             self.gateway_statuses.iter().filter_map(move |((namespace, name), status)| {
@@ -52,12 +53,14 @@ impl Outputs {
     }
 }
 
-/// The Services to which a route lets gateways forward.
+/// The Services whose endpoints a route needs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BackendUse {
     pub route: ObjectReference,
     /// The names of the gateways' records, without duplicates.
     pub gateways: Vec<ObjectName>,
-    /// Without duplicates.
+    /// The backends, without duplicates.
     pub services: Vec<ObjectName>,
+    /// The Services to which the route is attached, without duplicates.
+    pub parents: Vec<ObjectName>,
 }

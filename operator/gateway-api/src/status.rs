@@ -7,8 +7,9 @@ use lictor_operator_base::contract::GATEWAY_CONTROLLER;
 
 use crate::{
     conditions::{
-        ACCEPTED, CONFLICTED, INSECURE_CORS, OVERLAPPING_TLS, PARTIALLY_INVALID, PROGRAMMED,
-        RESOLVED_REFS, UNSUPPORTED_FIELD, WORKLOAD,
+        ACCEPTED, CONFLICTED, IGNORED_BY_CALLERS, INSECURE_CORS, OVERLAPPING_TLS,
+        OVERRIDES_ENTRIES, PARTIALLY_INVALID, PROGRAMMED, RESOLVED_REFS, UNSUPPORTED_FIELD,
+        WORKLOAD,
     },
     objects::{
         Condition, Gateway, GatewayClass, GatewayClassStatus, GatewayStatus, ListenerStatus,
@@ -25,8 +26,15 @@ const MAX_PARENTS: usize = 32;
 const CLASS_TYPES: &[&str] = &[ACCEPTED];
 const GATEWAY_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, UNSUPPORTED_FIELD, WORKLOAD];
 const LISTENER_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS];
-const ROUTE_TYPES: &[&str] =
-    &[ACCEPTED, RESOLVED_REFS, PARTIALLY_INVALID, UNSUPPORTED_FIELD, INSECURE_CORS];
+const ROUTE_TYPES: &[&str] = &[
+    ACCEPTED,
+    RESOLVED_REFS,
+    PARTIALLY_INVALID,
+    UNSUPPORTED_FIELD,
+    INSECURE_CORS,
+    OVERRIDES_ENTRIES,
+    IGNORED_BY_CALLERS,
+];
 
 /// Returns the whole status to write, or `None` if the class already has it.
 pub fn class_status_update(

@@ -6,6 +6,7 @@ mod gateways;
 mod limits;
 mod parents;
 mod rules;
+mod services;
 mod statuses;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -17,7 +18,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::{
-    BackendService, Inputs, ObjectMap, Outputs, Route, WorkloadState,
+    BackendService, Inputs, ObjectMap, Outputs, Route, ServiceConflicts, WorkloadState,
     names::object_name,
     objects::{
         BackendTlsPolicy, Condition, Gateway, GatewayClass, GatewayStatus, ReferenceGrant,
@@ -47,6 +48,7 @@ struct Cluster {
     workloads: ObjectMap<WorkloadState>,
     server_problem: Option<&'static str>,
     has_old_servers: bool,
+    service_conflicts: Option<ServiceConflicts>,
 }
 
 impl Cluster {
@@ -138,6 +140,7 @@ impl Cluster {
             server_problem: self.server_problem,
             feature_level: if self.has_old_servers { 16 } else { 17 },
             reserved_ports: &[19000],
+            service_conflicts: self.service_conflicts.as_ref(),
         })
     }
 }

@@ -78,20 +78,6 @@ impl IntentionTable {
         rule.copied()
     }
 
-    /// Returns the catalog name of an upstream of a pod in `namespace`, in lowercase.
-    fn resolve(&self, upstream: &str, namespace: &str) -> Option<String> {
-        let upstream = fold(upstream);
-        match split_namespace_label(&upstream) {
-            Some((service, namespace)) => {
-                namespace::resolve(service, namespace, |it| self.owners.get(it).map(String::as_str))
-            }
-            None if is_qualified(&self.owners, namespace) => {
-                Some(qualify_reference(&upstream, namespace).into_owned())
-            }
-            None => Some(upstream.into_owned()),
-        }
-    }
-
     /// Returns the short name of a service, and its namespace if that has qualified names.
     fn split<'a>(&self, service: &'a str) -> (&'a str, &'a str) {
         let qualified = namespace::split(service).filter(|it| is_qualified(&self.owners, it.1));
@@ -154,7 +140,8 @@ impl Intentions {
         let Some(source) = predict_service_name(pod, namespace, naming) else { return Vec::new() };
         // Only the servers know which service a prepared query resolves to.
         let services = upstreams.iter().filter(|upstream| upstream.query().is_none());
-        let names = services.filter_map(|upstream| allowed.resolve(&upstream.service, namespace));
+        let names = services
+            .filter_map(|upstream| resolve_upstream(&allowed.owners, &upstream.service, namespace));
         names.filter_map(|name| allowed.explain_denial(&source, &name, inject)).collect()
     }
 }
@@ -167,6 +154,20 @@ fn predict_service_name(pod: &Pod, namespace: &str, naming: Naming) -> Option<St
         return Some(naming.annotated_service(&fold(name), namespace));
     }
     pod::has_own_account(pod).then(|| naming.service(pod::service_account(pod), namespace))
+}
+
+/// Returns the catalog name of an upstream of a pod in `namespace`, in lowercase.
+pub fn resolve_upstream(owners: &Owners, upstream: &str, namespace: &str) -> Option<String> {
+    let upstream = fold(upstream);
+    match split_namespace_label(&upstream) {
+        Some((service, namespace)) => {
+            namespace::resolve(service, namespace, |it| owners.get(it).map(String::as_str))
+        }
+        None if is_qualified(owners, namespace) => {
+            Some(qualify_reference(&upstream, namespace).into_owned())
+        }
+        None => Some(upstream.into_owned()),
+    }
 }
 
 #[cfg(test)]

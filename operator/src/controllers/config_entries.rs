@@ -49,7 +49,7 @@ use self::{
     objects::{Object, Objects, changes},
     plan::{Plan, StoredEntries, plan},
     rebuild::WriteResult,
-    status::{SyncFailure, conditions, has_same_content, is_same},
+    status::{SyncFailure, conditions, has_same_content, is_same, mark_overridden},
     substitutes::{Substitutes, refuse_intentions_without_provider},
     writes::{EntryWrite, apply_writes, read_entries},
 };
@@ -85,6 +85,7 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
 async fn run<S: Servers>(mut controller: Controller<S>) {
     let mut owners = controller.context.owners.subscribe();
     let mut chain_only_services = controller.context.chain_only_services.subscribe();
+    let mut overridden_entries = controller.context.overridden_entries.subscribe();
     let mut changes = changes(&controller.context.client);
     let mut backoff = backoff();
     let mut due = Instant::now() + RESYNC_INTERVAL;
@@ -112,6 +113,7 @@ async fn run<S: Servers>(mut controller: Controller<S>) {
             }
             Ok(()) = owners.changed() => true,
             Ok(()) = chain_only_services.changed() => true,
+            Ok(()) = overridden_entries.changed() => true,
         };
         if is_changed {
             due = due.min(Instant::now() + DEBOUNCE_INTERVAL);
@@ -378,7 +380,8 @@ impl<S: Servers> Controller<S> {
         let mut writes = Vec::new();
         for (object, outcome) in outcomes {
             let (before, wrote) = (self.current_conditions(&object), matches!(outcome, Ok(true)));
-            let now = conditions(&object, outcome.err(), &self.context.config);
+            let mut now = conditions(&object, outcome.err(), &self.context.config);
+            mark_overridden(&mut now, &object, &self.context.overridden_entries.borrow());
             let is_known = before.len() == now.len()
                 && before.iter().zip(&now).all(|(before, now)| is_same(before, now));
             // Earlier versions let the two times drift apart.

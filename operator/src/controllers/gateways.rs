@@ -8,14 +8,18 @@
 //! workloads  runs a Deployment, Service and ServiceAccount for each Gateway
 //! statuses   writes the statuses
 //! denials    publishes Events about backends that deny their gateway
+//! conflicts  finds the config entries and callers that compete with the routes of Services
 //! report     lists the objects with a problem for `lictor doctor`
 //! retire     cleans up after the feature is turned off or uninstalled
 //! ```
+//!
+//! If only routes on Services are enabled, no Gateway, Secret or workload is read.
 //!
 //! INVARIANTS: nothing is written or removed before every kind has been listed. A backend's
 //! endpoints are stored before the first route to it, and removed after the last. A status is
 //! written only after its record.
 
+mod conflicts;
 mod denials;
 mod discovery;
 mod records;
@@ -28,8 +32,11 @@ mod workloads;
 
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
-use lictor_gateway_api::{Inputs, ObjectMap, Outputs, WorkloadSpec, WorkloadState, translate};
+use lictor_gateway_api::{
+    Inputs, ObjectMap, Outputs, ServiceConflicts, WorkloadSpec, WorkloadState, translate,
+};
 use lictor_injection::gateway::reserved_ports;
+use lictor_operator_base::config::GatewayApi;
 use lictor_runtime::Tasks;
 use tokio::{
     sync::watch,
@@ -37,7 +44,11 @@ use tokio::{
 };
 
 use self::{records::RecordWriter, secrets::Certificates, view::SharedView};
-pub use self::{records::clear, retire::retire_statuses, workloads::invalid_setting};
+pub use self::{
+    records::clear,
+    retire::{ALL_KINDS, retire_statuses},
+    workloads::invalid_setting,
+};
 use super::{LastError, backoff, count_failure, routes::RouteControllerHandle};
 use crate::{
     context::{Context, rebuild::Stage},
@@ -72,11 +83,12 @@ pub(super) fn start<S: Servers>(
     routes: &Arc<RouteControllerHandle>,
 ) {
     let (context, routes) = (Arc::clone(context), Arc::clone(routes));
-    if !context.config.gateway_api.enabled {
+    let GatewayApi { enabled: has_gateways, mesh_routes, .. } = context.config.gateway_api;
+    if !has_gateways && !mesh_routes {
         tasks.spawn_until_shutdown("controllers.gateways", retire::run(context));
         return;
     }
-    let view = SharedView::start(tasks, &context.client);
+    let view = SharedView::start(tasks, &context.client, has_gateways);
     let discover = discovery::run(tasks.clone(), Arc::clone(&context), Arc::clone(&view));
     tasks.spawn_until_shutdown("controllers.gateways.discovery", discover);
 
@@ -85,11 +97,25 @@ pub(super) fn start<S: Servers>(
     tasks.spawn_until_shutdown("controllers.gateways.statuses", write);
     let report = report::run(Arc::clone(&context), outputs.clone());
     tasks.spawn_until_shutdown("controllers.gateways.report", report);
-    let report = denials::run(Arc::clone(&context), Arc::clone(&routes), outputs);
-    tasks.spawn_until_shutdown("controllers.gateways.denials", report);
+    let (found_conflicts, conflicts) = watch::channel(ServiceConflicts::new());
+    if mesh_routes {
+        let (context, routes) = (Arc::clone(&context), Arc::clone(&routes));
+        let find = conflicts::run(context, routes, outputs.clone(), found_conflicts);
+        tasks.spawn_until_shutdown("controllers.gateways.conflicts", find);
+    }
 
     let (wanted_workloads, wanted) = watch::channel(None);
-    let workloads = workloads::start(tasks, &context, wanted);
+    let workloads = if has_gateways {
+        let report = denials::run(Arc::clone(&context), Arc::clone(&routes), outputs);
+        tasks.spawn_until_shutdown("controllers.gateways.denials", report);
+        workloads::start(tasks, &context, wanted)
+    } else {
+        tasks.spawn_until_shutdown(
+            "controllers.gateways.retire",
+            retire::gateways(context.client.clone()),
+        );
+        watch::channel(Some(ObjectMap::new())).1
+    };
     tasks.spawn_until_shutdown("controllers.gateways", async move {
         let controller = Controller {
             context: &context,
@@ -101,6 +127,7 @@ pub(super) fn start<S: Servers>(
             server_problem: None,
             workloads,
             wanted_workloads,
+            conflicts,
             published,
         };
         controller.run().await;
@@ -118,6 +145,7 @@ struct Controller<'a, S> {
     server_problem: Option<&'static str>,
     workloads: watch::Receiver<Workloads<WorkloadState>>,
     wanted_workloads: watch::Sender<Workloads<WorkloadSpec>>,
+    conflicts: watch::Receiver<ServiceConflicts>,
     published: watch::Sender<Published>,
 }
 
@@ -157,6 +185,7 @@ impl<S: Servers> Controller<'_, S> {
             tokio::select! {
                 () = self.view.changed.notified() => {}
                 Ok(()) = self.workloads.changed() => {}
+                Ok(()) = self.conflicts.changed() => {}
                 Ok(()) = feature_level.changed() => {}
                 () = pass.next_turn() => {}
                 () = sleep_until(self.writer.next_reload_time()) => {}
@@ -183,7 +212,8 @@ impl<S: Servers> Controller<'_, S> {
         }
         reloaded?;
 
-        let services = outputs.backend_uses.iter().flat_map(|it| &it.services);
+        let services =
+            outputs.backend_uses.iter().flat_map(|it| it.services.iter().chain(&it.parents));
         let backends: BTreeSet<Key> =
             services.map(|it| (it.namespace.clone(), it.name.clone())).collect();
         if !backends.is_subset(&self.backends) {
@@ -203,6 +233,7 @@ impl<S: Servers> Controller<'_, S> {
     fn translate(&mut self) -> Outputs {
         let no_workloads = ObjectMap::new();
         let workloads = self.workloads.borrow_and_update();
+        let conflicts = self.conflicts.borrow_and_update();
         let reserved_ports = reserved_ports(&self.context.config);
         let view = self.view.lock();
         translate(Inputs {
@@ -221,6 +252,7 @@ impl<S: Servers> Controller<'_, S> {
             server_problem: self.server_problem,
             feature_level: *self.context.feature_level.borrow(),
             reserved_ports: &reserved_ports,
+            service_conflicts: self.context.config.gateway_api.mesh_routes.then_some(&*conflicts),
         })
     }
 

@@ -7,6 +7,7 @@
 //! join     builds the route of one Service
 //! changes  compares routes and groups the differences into requests
 //! writer   sends the requests
+//! bypass   tracks the pods that ignore the HTTPRoutes of Services
 //! ```
 //!
 //! Only `writer` and this file perform I/O. The pod controller supplies the Services and the mesh
@@ -15,6 +16,7 @@
 //! INVARIANTS: nothing is written or removed before the Services, the EndpointSlices and the mesh
 //! pods are known. A route that the servers reject does not delay other routes.
 
+pub(super) mod bypass;
 mod changes;
 mod compact;
 #[cfg(test)]
@@ -48,7 +50,7 @@ use tokio::{
 };
 
 pub use self::writer::clear;
-use self::{mesh_pod::MeshPods, view::RouteInputs, writer::RouteWriter};
+use self::{bypass::BypassingPods, mesh_pod::MeshPods, view::RouteInputs, writer::RouteWriter};
 use super::{DEBOUNCE_INTERVAL, LastError, backoff, count_failure};
 use crate::{
     catalog::registration::Notice,
@@ -79,7 +81,7 @@ pub(super) fn start<S: Servers>(
         rebuild: context.rebuild.clone(),
         ..RouteControllerHandle::new(&context.config)
     });
-    let labels = match context.config.gateway_api.enabled {
+    let labels = match context.config.gateway_api.has_routes() {
         true => SERVICE_NAME_LABEL.to_owned(),
         false => format!("{SERVICE_NAME_LABEL},!{HEADLESS_LABEL}"),
     };
@@ -98,6 +100,8 @@ pub(super) fn start<S: Servers>(
 /// The state that the route controller shares with the watches and the pod controller.
 pub(super) struct RouteControllerHandle {
     view: Mutex<RouteInputs>,
+    /// `None` unless routes can attach to Services.
+    pub(super) bypassing_pods: Option<Mutex<BypassingPods>>,
     changed: Notify,
     has_former_routes: AtomicBool,
     /// The revision of the gateways' backends whose routes the servers have.
@@ -109,6 +113,7 @@ impl RouteControllerHandle {
     fn new(config: &Config) -> Self {
         Self {
             view: Mutex::new(RouteInputs::new(config)),
+            bypassing_pods: config.gateway_api.mesh_routes.then(Mutex::default),
             changed: Notify::new(),
             has_former_routes: AtomicBool::new(config.former_cluster.is_some()),
             stored_revision: watch::Sender::new(0),
@@ -123,10 +128,13 @@ impl RouteControllerHandle {
 
     pub(super) fn apply_pod_event(&self, event: &watcher::Event<Pod>) {
         self.update_inputs(|view| view.apply_pod_event(event));
+        if let Some(pods) = &self.bypassing_pods {
+            pods.lock().apply(event.clone());
+        }
     }
 
-    /// Replaces the Services that gateways forward to. The future completes when the servers have
-    /// their routes.
+    /// Replaces the backends and parents of the Gateway API's routes. The future completes when the
+    /// servers have their endpoints.
     pub(super) fn set_gateway_backends(
         &self,
         services: BTreeSet<Key>,

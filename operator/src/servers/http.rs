@@ -24,6 +24,7 @@ use lictor_api::{
     names::fold,
     namespace::QUALIFIED_NAMESPACES_PATH,
     types::{
+        attached_route::{ATTACHED_ROUTES_PATH, AttachedRoutesReport},
         catalog::{Node, NodeServiceList},
         claim::{Claim, ClaimChanges},
         config_entry::ConfigEntry,
@@ -374,6 +375,10 @@ impl Servers for HttpServers {
 
     async fn gateway_report(&self) -> Result<GatewayReport, ServersError> {
         self.get(GATEWAYS_PATH, &[]).await
+    }
+
+    async fn attached_routes(&self) -> Result<AttachedRoutesReport, ServersError> {
+        self.get(ATTACHED_ROUTES_PATH, &[]).await
     }
 
     async fn security_settings(&self) -> Result<SecuritySettings, ServersError> {

@@ -373,6 +373,10 @@ impl Servers for MemoryServers {
         Ok(GatewayReport::default())
     }
 
+    async fn attached_routes(&self) -> Result<AttachedRoutesReport, ServersError> {
+        Ok(AttachedRoutesReport::default())
+    }
+
     async fn security_settings(&self) -> Result<SecuritySettings, ServersError> {
         Ok(SecuritySettings::default())
     }

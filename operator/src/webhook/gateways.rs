@@ -29,14 +29,15 @@ pub(super) fn admit(
 ) -> Option<AdmissionResponse> {
     let both = [request.old_object.as_ref()?, request.object.as_ref()?];
     let (kind, name) = (request.kind.kind.as_str(), &request.name);
+    let has_routes = config.gateway_api.has_routes();
     let verdict = match (request.kind.group.as_str(), kind) {
+        (GROUP, "HTTPRoute") if has_routes => review_route(decode(both)?.map(Route::from_http)),
+        (GROUP, "GRPCRoute") if has_routes => review_route(decode(both)?.map(Route::from_grpc)),
         _ if !config.gateway_api.enabled => return None,
         (GROUP, "GatewayClass") => review_class(decode(both)?),
         (GROUP, "Gateway") => {
             review_gateway(decode(both)?, &reserved_ports(config), |it| invalid_setting(it, config))
         }
-        (GROUP, "HTTPRoute") => review_route(decode(both)?.map(Route::from_http)),
-        (GROUP, "GRPCRoute") => review_route(decode(both)?.map(Route::from_grpc)),
         (GROUP, "TCPRoute") => review_route(decode(both)?.map(Route::from_tcp)),
         ("", "Service") | ("apps", "Deployment") => Err(find_takeover(both)?),
         _ => return None,

@@ -142,6 +142,7 @@ pub struct ServicePort {
     /// The session affinity timeout. Connections go to the same endpoint until no connection has
     /// been opened for this duration.
     pub affinity: Option<Duration>,
+    pub role: v1::service_port::Role,
 }
 
 /// Outlier detection settings: when a failing endpoint is ejected, and for how long.
@@ -175,7 +176,7 @@ pub struct Endpoint {
     pub host: String,
     /// The public port of the instance's sidecar, or the application's port if it has none.
     pub port: u16,
-    /// The identity that the instance's certificate must have. `None` for a gateway's backend
+    /// The identity that the instance's certificate must have. `None` for a route's backend
     /// without a sidecar, which is reached in plaintext.
     pub spiffe_id: Option<SpiffeId>,
     /// Relative share of connections. An endpoint with weight 0 gets none.
@@ -292,6 +293,10 @@ impl Target {
             kept_endpoints: Vec::new(),
             remote_problem: None,
         }
+    }
+
+    pub fn port_role(&self) -> Option<v1::service_port::Role> {
+        self.service_port.as_ref().map(|port| port.role)
     }
 
     /// Returns the key of the upstream's listener, if it has one.

@@ -376,6 +376,7 @@ pub(super) fn request(
         supports_gateways: true,
         supports_sni: true,
         supports_address_guard: true,
+        supports_attached_routes: true,
         key_directories: config.key_directories.to_vec(),
         allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
     }

@@ -31,7 +31,7 @@ use super::{
 };
 use crate::routes::{
     Routes,
-    virtual_host::{VirtualHost, VirtualHosts},
+    virtual_host::{Owner, VirtualHost, VirtualHosts},
 };
 
 /// How long older configurations are rejected. This is long enough to try each of five servers.
@@ -70,7 +70,7 @@ pub(crate) struct Snapshot {
     pub(crate) protected_addresses: Arc<BTreeSet<SocketAddr>>,
     /// `None` for a sidecar.
     pub(crate) gateway: Option<Arc<v1::Gateway>>,
-    /// The routes of a gateway.
+    /// The routes of a gateway. In a sidecar, the routes of Service ports, by upstream ID.
     pub(crate) virtual_hosts: Arc<VirtualHosts>,
     /// The services of a terminating gateway, by name. The error is the reason why the gateway
     /// refuses a service's connections.
@@ -255,7 +255,9 @@ impl Snapshot {
         let gateway = self.proxy.as_ref().map_or("", |proxy| &proxy.service);
         for message in changed {
             let id = Arc::<str>::from(message.id.as_str());
-            let host = VirtualHost::compile(gateway, message, |route, source| {
+            let dialed = self.targets.get(&message.id).filter(|it| it.service_port.is_some());
+            let owner = dialed.map_or(Owner::Gateway(gateway), |it| Owner::Service(&it.service));
+            let host = VirtualHost::compile(owner, message, |route, source| {
                 let (host, route) = (id.to_string(), route.to_owned());
                 rejected.push(InvalidConfigItem::GatewayRoute { host, route, source });
             });

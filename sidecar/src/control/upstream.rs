@@ -9,7 +9,7 @@ use std::{
 };
 
 use lictor_api::{
-    mesh::v1::{self, load_balancer::Policy},
+    mesh::v1::{self, load_balancer::Policy, service_port::Role},
     names::prefix,
 };
 use lictor_sidecar_base::target::{
@@ -39,7 +39,7 @@ pub(crate) enum InvalidConfigItem {
     Identity { id: String, host: String, port: u32, source: lictor_api::spiffe::InvalidSpiffeId },
     #[error(
         "upstream {id:?}: endpoint {host}:{port} is marked as plaintext, which is valid only for a \
-         gateway's backend without an identity"
+         route's backend without an identity"
     )]
     Plaintext { id: String, host: String, port: u32 },
     #[error("upstream {id:?}: endpoint {host}:{port}: {name:?} is not a valid TLS server name")]
@@ -106,7 +106,10 @@ pub(super) fn parse_cluster(
     is_gateway: bool,
     rejected: &mut Vec<InvalidConfigItem>,
 ) -> Target {
-    let (id, allows_plaintext) = (&upstream.id, is_gateway && upstream.is_gateway_backend);
+    let is_route_backend =
+        upstream.service_port.as_ref().is_some_and(|it| it.role() == Role::Backend);
+    let allows_plaintext = is_gateway && upstream.is_gateway_backend || is_route_backend;
+    let id = &upstream.id;
     let endpoints = parse_endpoints(id, upstream.endpoints, allows_plaintext, rejected);
     let backup_endpoints =
         parse_endpoints(id, upstream.backup_endpoints, allows_plaintext, rejected);
@@ -220,6 +223,7 @@ fn parse_service_port(wire: &v1::ServicePort) -> Option<ServicePort> {
         is_cluster_ip: wire.is_cluster_ip,
         plaintext_endpoints: plaintext.collect::<Option<_>>()?,
         affinity: (!affinity.is_zero()).then_some(affinity),
+        role: wire.role.try_into().ok()?,
     })
 }
 

@@ -11,27 +11,22 @@ use std::{
 
 use http::{HeaderValue, Response, StatusCode, Version, header, request::Parts};
 use lictor_l7::{server::Handler, session::Session};
-use lictor_rules::{
-    Variables,
-    gateway::{Client, FORWARDED_HOST, Redirect, Split, preflight_method},
-    normalize_request,
-};
-use lictor_sidecar_authorization::{Refusal, normalization_refusal};
+use lictor_rules::{Variables, gateway::Client, normalize_request};
+use lictor_sidecar_authorization::normalization_refusal;
 use lictor_sidecar_base::{
     capacity::Connection,
     outcome::{Class, Outcome, Side},
 };
-use lictor_sidecar_telemetry::{
-    requests::{RequestSource, RouteMetrics},
-    traffic::SeriesHint,
-};
-use rand::RngExt as _;
+use lictor_sidecar_telemetry::{requests::RequestSource, traffic::SeriesHint};
 
 use super::listener::{Listener, ListenerConfig};
 use crate::{
     admin::readiness::Handle,
     l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest},
-    outbound::request::{GatewayRoute, RequestContext, record_original_path},
+    outbound::{
+        request::{GatewayRoute, RequestContext},
+        route_actions::{Reply, Selected, forward},
+    },
     routes::virtual_host::{HostChain, MeteredRoute},
 };
 
@@ -50,45 +45,6 @@ pub(super) struct GatewayRequests {
     sender_address: HeaderValue,
     /// The TCP peer, which may be a load balancer in front of the sender.
     peer: SocketAddr,
-}
-
-/// The gateway's own response to a request.
-enum Reply {
-    Failure(Box<Refusal>),
-    Success(Box<Response<()>>),
-}
-
-impl From<Outcome> for Reply {
-    fn from(outcome: Outcome) -> Self {
-        Self::Failure(Box::new(Refusal { outcome, response: None }))
-    }
-}
-
-impl Reply {
-    fn with_status(status: StatusCode) -> Box<Response<()>> {
-        let mut response = Box::new(Response::new(()));
-        *response.status_mut() = status;
-        response
-    }
-
-    fn redirect(redirect: &Redirect, head: &Parts, client: Client) -> Self {
-        redirect.location(head, client.is_https).map_or_else(bad_request, |location| {
-            let mut response = Self::with_status(redirect.status);
-            response.headers_mut().insert(header::LOCATION, location);
-            Self::Success(response)
-        })
-    }
-
-    fn send(self, exchange: Box<Exchange>) -> Response<ResponseBody> {
-        match self {
-            Self::Failure(refusal) => exchange.reject(refusal.outcome, refusal.response),
-            Self::Success(response) => exchange.answer(*response),
-        }
-    }
-}
-
-fn bad_request(error: lictor_rules::InvalidRule) -> Reply {
-    Outcome::because(Class::BadRequest, error).into()
 }
 
 /// A request with its route.
@@ -122,9 +78,6 @@ impl Handler<TrackedRequest> for GatewayRequests {
                     return self.finish(&config, client, head.version, reply.send(exchange));
                 }
             };
-            let actions = &routed.route.actions;
-            let origin =
-                actions.cors.as_ref().and_then(|_| head.headers.get(header::ORIGIN).cloned());
             let variables = Variables {
                 remote: routed.client.address,
                 direct_remote: Some(self.peer),
@@ -132,25 +85,22 @@ impl Handler<TrackedRequest> for GatewayRequests {
                 version: head.version,
                 start_time: std::time::UNIX_EPOCH.elapsed().unwrap_or_default(),
             };
-            let (split, mut response) =
-                match routed.prepare(&mut head, &mut exchange, &variables).await {
-                    Ok((split, metrics)) => {
-                        let gateway = GatewayRoute { split, has_name: !metrics.route.is_empty() };
-                        (
-                            Some(split),
-                            self.forward(&config, gateway, &mut head, exchange, variables).await,
-                        )
-                    }
-                    Err(reply) => (None, reply.send(exchange)),
-                };
-            for changes in
-                split.iter().flat_map(|it| &it.response_headers).chain(&actions.response_headers)
-            {
-                changes.edit_response(response.headers_mut(), &head, &variables);
-            }
-            if let Some(cors) = &actions.cors {
-                cors.apply(origin.as_ref(), response.headers_mut());
-            }
+            let selected = Selected::draw(routed.route, &head, &mut exchange);
+            exchange.record.telemetry.is_call =
+                selected.split().is_some_and(|it| !it.backend.is_empty());
+            let prepared = routed.verify_tokens(&mut head).await;
+            let prepared = prepared
+                .and_then(|()| selected.edit_request(&mut head, &variables, client.is_https));
+            let (split, mut response) = match prepared {
+                Ok(route @ GatewayRoute { split, .. }) => {
+                    let drain = &self.listener.environment.drain;
+                    let context = RequestContext { variables, drain, gateway: Some(route) };
+                    let backend = config.backends.get(&split.backend);
+                    (Some(split), forward(split, backend, &mut head, exchange, &context).await)
+                }
+                Err(reply) => (None, reply.send(exchange)),
+            };
+            selected.edit_response(split, &mut response, &head, &variables);
             self.finish(&config, client, head.version, response)
         })
     }
@@ -233,7 +183,7 @@ impl GatewayRequests {
         let client = self
             .sender
             .resolve(&mut head.headers, hops, &self.sender_address)
-            .map_err(bad_request)?;
+            .map_err(Reply::bad_request)?;
         *resolved = client;
         if settings.adds_forwarded_headers {
             client.add_forwarded_headers(&mut head.headers);
@@ -252,13 +202,13 @@ impl GatewayRequests {
         if let Some(redirect) = settings.https_redirect.as_ref().filter(|_| !client.is_https)
             && !hosts.and_then(|it| it.find(head)).is_some_and(|it| it.actions.is_acme)
         {
-            return Err(Reply::redirect(redirect, head, client));
+            return Err(Reply::redirect(redirect, head, client.is_https));
         }
         let Some(hosts) = hosts else {
             let reason = format_args!("the listener has no routes for the host {name:?}");
             return Err(Outcome::because(Class::NoRoute, reason).into());
         };
-        if let Some(reply) = answer_preflight(hosts, head) {
+        if let Some(reply) = Reply::to_preflight(head, |head| hosts.find(head)) {
             return Err(reply);
         }
         let no_route =
@@ -276,91 +226,22 @@ impl GatewayRequests {
             Err(reason) => Outcome::because(Class::NotReady, reason).into(),
         }
     }
-
-    async fn forward(
-        &self,
-        config: &ListenerConfig,
-        gateway: GatewayRoute<'_>,
-        head: &mut Parts,
-        exchange: Box<Exchange>,
-        variables: Variables,
-    ) -> Response<ResponseBody> {
-        if let Some(status) = gateway.split.error_status {
-            let outcome = Outcome::because(Class::InvalidRoute, "the route's backend is not valid");
-            return exchange.reject_with_status(outcome, Some(status));
-        }
-        let backend = config.backends.get(&gateway.split.backend);
-        let Some(router) = backend.and_then(|backend| backend.router()) else {
-            let reason = backend.and_then(|it| it.cluster.target()?.unsupported.clone());
-            return exchange.reject(Outcome { reason, ..Outcome::new(Class::NoEndpoints) }, None);
-        };
-        let drain = &self.listener.environment.drain;
-        router
-            .respond(head, exchange, &RequestContext { variables, drain, gateway: Some(gateway) })
-            .await
-    }
 }
 
-impl<'a> Routed<'a> {
-    /// Draws a split, checks the JWT requirements, and applies the changes to the request.
-    async fn prepare(
-        self,
-        head: &mut Parts,
-        exchange: &mut Exchange,
-        variables: &Variables,
-    ) -> Result<(&'a Split, &'a RouteMetrics), Reply> {
-        let MeteredRoute { actions, metrics } = self.route;
-        let drawn = actions.draw_split(|total| rand::rng().random_range(0..total));
-        let drawn = drawn.filter(|_| actions.redirect.is_none());
-        let metrics = &metrics[drawn.unwrap_or(0)];
-        exchange.record.telemetry.set_route(metrics);
-        exchange.record.telemetry.is_call =
-            drawn.is_some_and(|at| !actions.splits[at].backend.is_empty());
+impl Routed<'_> {
+    async fn verify_tokens(self, head: &mut Parts) -> Result<(), Reply> {
         let policies = &self.config.policies;
         let requirements = self.hosts.jwt_requirements(head, &policies.normalization);
-        if !requirements.is_empty() {
-            let refuse = |problems: &str| {
-                Outcome::because(
-                    Class::JwtRefused,
-                    format_args!("the route requires a valid JWT: {problems}"),
-                )
-            };
-            Box::pin(policies.jwt_providers.verify_requirements(&requirements, head, refuse))
-                .await?;
+        if requirements.is_empty() {
+            return Ok(());
         }
-        if let Some(redirect) = &actions.redirect {
-            return Err(Reply::redirect(redirect, head, self.client));
-        }
-        let Some(split) = drawn.map(|at| &actions.splits[at]) else {
-            let reason = "the route is not valid, or has no service; see its status";
-            return Err(Outcome::because(Class::InvalidRoute, reason).into());
+        let refuse = |problems: &str| {
+            let reason = format_args!("the route requires a valid JWT: {problems}");
+            Outcome::because(Class::JwtRefused, reason)
         };
-        for changes in actions.request_headers.iter().chain(&split.request_headers) {
-            changes.edit_request(head, variables);
-        }
-        if let Some(change) = &split.path {
-            record_original_path(head);
-            head.uri = change.apply(&head.uri).map_err(bad_request)?;
-        }
-        if let Some(original) =
-            split.host.clone().and_then(|it| head.headers.insert(header::HOST, it))
-        {
-            head.headers.entry(FORWARDED_HOST).or_insert(original);
-        }
-        Ok((split, metrics))
+        Box::pin(policies.jwt_providers.verify_requirements(&requirements, head, refuse)).await?;
+        Ok(())
     }
-}
-
-/// Answers a preflight request if the route of the announced request has a CORS policy. Browsers
-/// send no credentials with it, so it needs no JWT.
-fn answer_preflight(hosts: HostChain<'_>, head: &mut Parts) -> Option<Reply> {
-    let announced = preflight_method(head)?;
-    let own = std::mem::replace(&mut head.method, announced);
-    let found = hosts.find(head);
-    head.method = own;
-    let mut response = Reply::with_status(StatusCode::NO_CONTENT);
-    *response.headers_mut() = found?.actions.cors.as_ref()?.answer_preflight(&head.headers);
-    Some(Reply::Success(response))
 }
 
 fn head_bytes(head: &Parts) -> usize {

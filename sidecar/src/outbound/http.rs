@@ -1,6 +1,6 @@
 //! Serves an HTTP connection of the application to an upstream.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{convert::Infallible, future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use http::request::Parts;
 use lictor_l7::{
@@ -11,25 +11,38 @@ use lictor_rules::Variables;
 use lictor_sidecar_base::{
     drain::Drain,
     outcome::{Class, Outcome, Side},
+    wake_filter::poll_when_woken,
 };
 use lictor_sidecar_telemetry::{access_log::Record, requests::RequestSource, traffic::SeriesHint};
 use parking_lot::Mutex;
 use socket2::SockRef;
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, time::sleep};
 
-use super::{Outbound, request::RequestContext, router::Router};
+use super::{Outbound, attached::AttachedRoutes, request::RequestContext, router::Router};
 use crate::l7::{Exchange, PendingResponse, TrackedRequest};
 
 /// Returns the router that applies to a connection now, or `None` if its destination is no longer
 /// an HTTP upstream.
-pub(crate) type FindRouter = Box<dyn Fn() -> Option<Arc<Router>> + Send + Sync>;
+pub(crate) type FindRouter = Box<dyn Fn() -> Option<HttpRoutes> + Send + Sync>;
+
+/// How long a connection stays open after its upstream has lost its attached routes. A busy
+/// connection ends with its next response in this time. An idle one would later send a request to
+/// backends that may be gone.
+const DETACHED_LIFETIME: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone)]
+pub(crate) enum HttpRoutes {
+    /// The routes of the upstream's discovery chain.
+    Chain(Arc<Router>),
+    Attached(Arc<AttachedRoutes>),
+}
 
 /// The requests of one connection of the application.
 struct OutboundRequests {
     source: Arc<RequestSource>,
     find_router: FindRouter,
     /// The latest result of `find_router`. It serves the last request if there is no router.
-    last_router: Mutex<Arc<Router>>,
+    last_router: Mutex<HttpRoutes>,
     drain: Drain,
 }
 
@@ -38,7 +51,7 @@ impl Outbound {
     pub(super) fn upstream_handler(
         &self,
         record: &Record,
-        first_router: Arc<Router>,
+        first_router: HttpRoutes,
         find_router: FindRouter,
     ) -> Arc<dyn Handler<TrackedRequest>> {
         Arc::new(OutboundRequests {
@@ -74,8 +87,9 @@ impl Outbound {
         let state = &self.cluster.state;
         // A Unix socket has no IP address.
         let local_address = application.local_addr().unwrap_or(record.src_addr);
+        let session = Session::new(Side::Outbound, local_address, self.group);
         let server = HttpServer {
-            session: &Session::new(Side::Outbound, local_address, self.group),
+            session: &session,
             handler,
             record,
             drain: &self.drain,
@@ -85,11 +99,33 @@ impl Outbound {
             // The destination's sidecar enforces the idle timeout of a silent request.
             idle_timeout: Duration::MAX,
         };
-        if let Err(failed) = server.serve(ClientStream::Application(&mut *application)).await {
+        let served = tokio::select! {
+            biased;
+            served = server.serve(ClientStream::Application(&mut *application)) => served,
+            never = poll_when_woken(self.close_when_detached(&session)) => match never {},
+        };
+        if let Err(failed) = served {
             return failed;
         }
         drop(SockRef::from(&*application).set_linger(None));
         Outcome::new(Class::Ok)
+    }
+
+    async fn close_when_detached(&self, session: &Session) -> Infallible {
+        // Other connections do not pay for a timer and a subscription.
+        if matches!(*self.routes.borrow(), Some(HttpRoutes::Attached(_))) {
+            let mut routes = self.routes.subscribe();
+            Box::pin(async {
+                while routes.wait_for(Option::is_none).await.is_ok() {
+                    sleep(DETACHED_LIFETIME).await;
+                    if routes.borrow().is_none() {
+                        return session.close();
+                    }
+                }
+            })
+            .await;
+        }
+        pending().await
     }
 }
 
@@ -124,19 +160,22 @@ impl Handler<TrackedRequest> for OutboundRequests {
             let router = self.current_router(exchange.session());
             let context =
                 request_context(self.source.address, &head, exchange.session(), &self.drain);
-            router.respond(&mut head, exchange, &context).await
+            match router {
+                HttpRoutes::Chain(router) => router.respond(&mut head, exchange, &context).await,
+                HttpRoutes::Attached(routes) => routes.respond(&mut head, exchange, context).await,
+            }
         })
     }
 }
 
 impl OutboundRequests {
     /// Returns the router for a new request. Closes the connection if its destination has none.
-    fn current_router(&self, session: &Session) -> Arc<Router> {
+    fn current_router(&self, session: &Session) -> HttpRoutes {
         let mut last = self.last_router.lock();
         match (self.find_router)() {
             Some(router) => *last = router,
             None => session.close(),
         }
-        Arc::clone(&last)
+        last.clone()
     }
 }

@@ -22,6 +22,7 @@ mod requests;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Instant};
 
+use lictor_api::mesh::v1::service_port::Role;
 use lictor_sidecar_base::{
     drain::Drain,
     outcome::{Class, Outcome, Side},
@@ -32,7 +33,12 @@ use lictor_sidecar_telemetry::access_log::Record;
 use tokio::{net::TcpStream, sync::watch};
 
 use self::hosts::{HostDestinations, Selected};
-use super::{Destination, Outbound, http::FindRouter, routes::RoutingTable};
+use super::{
+    Destination, Outbound,
+    attached::{AttachedRoutes, Backends},
+    http::{FindRouter, HttpRoutes},
+    routes::RoutingTable,
+};
 use crate::{
     config::Limits,
     control::{snapshot::Snapshot, state::State},
@@ -54,6 +60,7 @@ pub(crate) struct Redirected {
 struct Routes {
     /// Upstreams by the ID that the configuration stream uses.
     upstreams: BTreeMap<String, Arc<Outbound>>,
+    backends: Arc<Backends>,
     table: RoutingTable,
     /// The destinations with host names, by port.
     hosts: BTreeMap<u16, Arc<HostDestinations>>,
@@ -69,15 +76,26 @@ impl Redirected {
     pub(crate) fn update(&self, snapshot: &Snapshot) {
         let (before, mut routes) = (Arc::clone(&self.routes.borrow()), Routes::default());
         let mut hosts = BTreeMap::<u16, BTreeMap<String, Arc<Outbound>>>::new();
-        for (id, target) in snapshot.targets.iter().filter(|(_, target)| target.bind.is_none()) {
-            let known =
-                before.upstreams.get(id).filter(|it| it.cluster.service() == target.service);
-            let upstream = known.cloned().unwrap_or_else(|| {
-                let Outbound { cluster, drain, .. } = &*self.original;
-                let (state, limits) = (Arc::clone(&cluster.state), cluster.limits.clone());
-                Arc::new(Outbound::new(&target.service, state, limits, drain.clone()))
-            });
-            upstream.update(id, target, snapshot);
+        let is_backend =
+            |it: &Target| matches!(it.port_role(), Some(Role::Backend | Role::DeniedBackend));
+        let backends = snapshot.targets.iter().filter(|(_, target)| is_backend(target));
+        let backends = backends.map(|(id, target)| {
+            let backend = self.reuse_or_create(before.backends.get(id), target);
+            backend.update(id, target, snapshot);
+            (id.clone(), backend)
+        });
+        routes.backends = Arc::new(backends.collect());
+        for (id, target) in
+            snapshot.targets.iter().filter(|(_, it)| it.bind.is_none() && !is_backend(it))
+        {
+            let upstream = self.reuse_or_create(before.upstreams.get(id), target);
+            match snapshot.virtual_hosts.get(id.as_str()) {
+                Some(host) => {
+                    let backends = Arc::clone(&routes.backends);
+                    upstream.attach(target, AttachedRoutes { routes: Arc::clone(host), backends });
+                }
+                None => upstream.update(id, target, snapshot),
+            }
             routes.table.add(target, &upstream);
             if let Some(ExternalDestination::Host(name, port)) = &target.destination {
                 let on_port = hosts.entry(*port).or_default();
@@ -91,6 +109,14 @@ impl Redirected {
         }
         routes.keep_removed_upstreams(&before);
         self.routes.send_replace(Arc::new(routes));
+    }
+
+    fn reuse_or_create(&self, known: Option<&Arc<Outbound>>, target: &Target) -> Arc<Outbound> {
+        known.filter(|it| it.cluster.service() == target.service).cloned().unwrap_or_else(|| {
+            let Outbound { cluster, drain, .. } = &*self.original;
+            let (state, limits) = (Arc::clone(&cluster.state), cluster.limits.clone());
+            Arc::new(Outbound::new(&target.service, state, limits, drain.clone()))
+        })
     }
 
     /// Routes and proxies one accepted connection.
@@ -135,7 +161,7 @@ impl Redirected {
         // The address may lead to another upstream later, so each request is routed anew.
         let find_router = || -> FindRouter {
             Box::new(move || match self.route(to, Instant::now()) {
-                (upstream, Destination::Any | Destination::Next(_)) => upstream.router(),
+                (upstream, Destination::Any | Destination::Next(_)) => upstream.http_routes(),
                 _ => None,
             })
         };
@@ -189,8 +215,16 @@ impl Routes {
             let Some(target) = target.filter(|_| !self.upstreams.contains_key(id)) else {
                 continue;
             };
+            // The backends of attached routes are gone too.
+            if matches!(upstream.http_routes(), Some(HttpRoutes::Attached(_))) {
+                upstream.retire();
+            }
             // A Service with endpoints outside the mesh still works through Kubernetes.
-            if target.service_port.as_ref().is_some_and(|it| !it.plaintext_endpoints.is_empty()) {
+            if target
+                .service_port
+                .as_ref()
+                .is_some_and(|it| it.role == Role::RoutesOnly || !it.plaintext_endpoints.is_empty())
+            {
                 continue;
             }
             let (endpoints, backup_endpoints) = (Vec::new(), Vec::new());

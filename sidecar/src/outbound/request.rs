@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, pin::pin, time::Instant};
 
-use http::{HeaderName, HeaderValue, Response, header, request::Parts};
+use http::{HeaderName, HeaderValue, Response, Version, header, request::Parts};
 use lictor_l7::{deadlines::Deadlines, limits::RequestLimits, pool::UpstreamBody};
 use lictor_rules::{Variables, gateway};
 use lictor_sidecar_base::{
@@ -35,13 +35,16 @@ pub(crate) struct RequestContext<'a> {
     pub(crate) gateway: Option<GatewayRoute<'a>>,
 }
 
-/// The route of a gateway that has led to the upstream.
+/// The route of a gateway or of a Kubernetes Service that has led to the upstream.
 #[derive(Clone, Copy)]
 pub(crate) struct GatewayRoute<'a> {
     /// Its timeouts and retries replace those of the upstream's route.
     pub(crate) split: &'a gateway::Split,
     /// Whether the request keeps the metrics of this route.
     pub(crate) has_name: bool,
+    /// Whether an HTTP/2 request stays HTTP/2. Without the route, the application would get it
+    /// unchanged, and gRPC needs that.
+    pub(crate) keeps_http2: bool,
 }
 
 /// Tells the application the target of a request that is about to be rewritten.
@@ -113,7 +116,9 @@ impl HttpCluster {
     ) -> Result<Response<UpstreamBody>, Outcome> {
         rewrite_path(route, head, gateway.is_some())?;
         exchange.admit()?;
-        let is_http2 = split.is_http2 && !exchange.is_websocket();
+        let keeps_http2 =
+            gateway.is_some_and(|it| it.keeps_http2 && head.version == Version::HTTP_2);
+        let is_http2 = (split.is_http2 || keeps_http2) && !exchange.is_websocket();
         let (limits, only) = self.admission(is_http2);
         let (mut timeouts, mut retry) = (route.timeouts, route.retry.as_ref());
         if let Some(GatewayRoute { split, .. }) = gateway {

@@ -7,6 +7,7 @@ use std::{
     time::Instant,
 };
 
+use lictor_api::mesh::v1::service_port::Role;
 use lictor_sidecar_base::target::{ExternalDestination, Target};
 
 use super::{Destination, Outbound};
@@ -62,7 +63,9 @@ impl RoutingTable {
             for address in &service.addresses {
                 if service.is_cluster_ip {
                     add(*address, service.port, RouteKind::ServicePort);
-                    add(*address, ANY_PORT, RouteKind::UnknownServicePort);
+                    if service.role == Role::Frontend {
+                        add(*address, ANY_PORT, RouteKind::UnknownServicePort);
+                    }
                 } else {
                     add(*address, service.port, RouteKind::ExternalPort);
                 }

@@ -1,4 +1,5 @@
-//! The compiled routes of a gateway for one set of hosts. This module does no I/O.
+//! The compiled routes of a gateway for one set of hosts, or of one port of a Kubernetes Service.
+//! This module does no I/O.
 //!
 //! INVARIANT: an invalid route leaves the others working. If its conditions are valid, its requests
 //! get an error, and never reach a broader route. Otherwise every later route, including those of
@@ -50,14 +51,33 @@ pub(crate) struct VirtualHost {
 #[derive(Debug)]
 pub(crate) struct MeteredRoute {
     pub(crate) actions: Route,
-    /// For each split. A route that forwards nothing has one item, with the gateway's own name.
+    /// For each split. A route that forwards nothing has one item, with the name of the [`Owner`].
     pub(crate) metrics: Box<[Arc<RouteMetrics>]>,
 }
 
+/// The service under whose name a virtual host counts its requests.
+#[derive(Clone, Copy)]
+pub(crate) enum Owner<'a> {
+    /// A forwarded request counts under its backend instead.
+    Gateway(&'a str),
+    /// The service that the application has dialed. The backend is the target.
+    Service(&'a str),
+}
+
+impl Owner<'_> {
+    /// `backend` is empty for an invalid backend, and for a route that forwards nothing.
+    fn metrics(self, route: &str, backend: &str) -> Arc<RouteMetrics> {
+        let (Self::Gateway(own) | Self::Service(own)) = self;
+        let target = if backend.is_empty() { own } else { backend };
+        let service = if matches!(self, Self::Gateway(_)) { target } else { own };
+        RouteMetrics::new(Side::Outbound, service, route, target)
+    }
+}
+
 impl VirtualHost {
-    /// Compiles a virtual host of the gateway `gateway`, and passes each problem to `report`.
+    /// Passes each problem to `report`.
     pub(crate) fn compile(
-        gateway: &str,
+        owner: Owner<'_>,
         message: v1::VirtualHost,
         mut report: impl FnMut(&str, InvalidRule),
     ) -> Self {
@@ -86,19 +106,21 @@ impl VirtualHost {
                 Route { jwt: route.jwt.clone(), ..Route::default() }
             });
             let forwards = actions.redirect.is_none() && !actions.splits.is_empty();
-            let metrics =
-                |service| RouteMetrics::new(Side::Outbound, service, &route.name, service);
+            let metrics = |backend| owner.metrics(&route.name, backend);
             let metrics = match forwards {
-                true => {
-                    route.splits.iter().map(|split| metrics(backend_name(split, gateway))).collect()
-                }
-                false => [metrics(gateway)].into(),
+                true => route.splits.iter().map(|split| metrics(&split.service)).collect(),
+                false => [metrics("")].into(),
             };
             MeteredRoute { actions, metrics }
         };
         let routes = routes.iter().map(compile).collect();
         let fallback = (!fallback.is_empty()).then(|| fallback.into_boxed_str());
         Self { port, hosts, fallback, matches, routes, inherited_jwt, has_protected_routes }
+    }
+
+    /// Returns the first route that matches, without the fallbacks.
+    pub(crate) fn find(&self, request: &Parts) -> Option<&MeteredRoute> {
+        self.position(request).map(|at| &self.routes[at])
     }
 
     fn position(&self, request: &Parts) -> Option<usize> {
@@ -132,7 +154,7 @@ impl VirtualHost {
 impl<'a> HostChain<'a> {
     /// Returns the first route that matches a normalized request.
     pub(crate) fn find(self, request: &Parts) -> Option<&'a MeteredRoute> {
-        self.hosts().find_map(|host| host.position(request).map(|at| &host.routes[at]))
+        self.hosts().find_map(|host| host.find(request))
     }
 
     /// Returns the JWT requirements of the request's route, and of the other routes that a backend
@@ -164,11 +186,6 @@ impl<'a> HostChain<'a> {
         })
         .take(MAX_CHAIN_LENGTH)
     }
-}
-
-/// An invalid backend has no name, so its requests count under the gateway's own.
-fn backend_name<'a>(split: &'a v1::GatewaySplit, gateway: &'a str) -> &'a str {
-    if split.service.is_empty() { gateway } else { &split.service }
 }
 
 /// Halves a list of valid routes until each part compiles. `start` is the position of the list.
@@ -203,7 +220,12 @@ mod tests {
 
     fn compile(routes: Vec<v1::GatewayRoute>) -> (VirtualHost, Vec<String>) {
         let (message, mut invalid) = (v1::VirtualHost { routes, ..<_>::default() }, Vec::new());
-        (VirtualHost::compile("edge", message, |route, _| invalid.push(route.to_owned())), invalid)
+        (
+            VirtualHost::compile(Owner::Gateway("edge"), message, |route, _| {
+                invalid.push(route.to_owned())
+            }),
+            invalid,
+        )
     }
 
     fn request(path: &str) -> Parts {
@@ -229,7 +251,10 @@ mod tests {
         for (id, port, fallback, routes) in hosts {
             let fallback = fallback.to_owned();
             let message = v1::VirtualHost { port, fallback, routes, ..<_>::default() };
-            all.insert(id.into(), Arc::new(VirtualHost::compile("edge", message, |_, _| ())));
+            all.insert(
+                id.into(),
+                Arc::new(VirtualHost::compile(Owner::Gateway("edge"), message, |_, _| ())),
+            );
         }
         all
     }

@@ -4,6 +4,7 @@
 
 mod support;
 
+mod attached_routes;
 mod caller_address;
 mod cni;
 mod control_plane;

@@ -53,7 +53,10 @@ pub(crate) const FEDERATED_NAMESPACE: &str = "lictor-federated";
 pub(crate) const EGRESS_NAMESPACE: &str = "lictor-egress";
 /// Namespace that joins the mesh under load, and then outlives the servers' state.
 pub(crate) const ADOPTED_NAMESPACE: &str = "lictor-adopted";
-pub(crate) const ALL_NAMESPACES: [&str; 20] = [
+/// Qualified, transparent namespace whose Services have HTTPRoutes.
+pub(crate) const CANARY_NAMESPACE: &str = "lictor-canary";
+pub(crate) const ALL_NAMESPACES: [&str; 21] = [
+    CANARY_NAMESPACE,
     ADOPTED_NAMESPACE,
     PROTECTED_NAMESPACE,
     SYSTEM,

@@ -265,6 +265,13 @@ const PHASES: &[Phase] = &[
         sequence![
             gateway::serves_https_through_changes =>
                 "a Gateway follows intentions and Secrets, and restarts without a failed request",
+            gateway::mesh_routes::canary_fails_no_request =>
+                "an HTTPRoute moves a Service's requests to a canary without a failure",
+            gateway::mesh_routes::denied_backend_stays_denied =>
+                "a route opens no backend that intentions deny",
+            gateway::mesh_routes::conflicts_are_in_both_statuses =>
+                "statuses name an overridden splitter and an explicit upstream",
+            gateway::mesh_routes::delete_namespace => "the canary's namespace is deleted",
         ],
     ],
     &[sequence![

@@ -3,7 +3,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{catalog::ServiceKind, gateway::GatewayExplanation, intention::Intention};
+use super::{
+    attached_route::AttachedExplanation, catalog::ServiceKind, gateway::GatewayExplanation,
+    intention::Intention,
+};
 use crate::contract::META_K8S_CLUSTER;
 
 /// Path of the endpoint that returns a [`RouteExplanation`].
@@ -38,13 +41,18 @@ pub struct RouteExplanation {
     /// The routes before the discovery chain, if the source is a gateway that the caller may read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gateway: Option<GatewayExplanation>,
+    /// Set if `routes` are those of HTTPRoutes or GRPCRoutes that are attached to a Kubernetes
+    /// Service. They replace the router and the splitter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attached: Option<AttachedExplanation>,
 }
 
 /// A route, with the settings that the calling sidecar applies.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ExplainedRoute {
-    /// The position in the `service-router` entry, counted from 1, or `default`.
+    /// The position in the `service-router` entry, counted from 1, or `default`. An attached route
+    /// has the name `NAME.NAMESPACE/RULE`.
     pub name: String,
     /// The conditions in words. Empty if the route matches every request.
     pub conditions: String,
@@ -59,6 +67,9 @@ pub struct ExplainedRoute {
     /// The retry conditions and status codes.
     pub retry_on: Vec<String>,
     pub splits: Vec<ExplainedSplit>,
+    /// If not 0, the calling sidecar responds with a redirect, and the route has no splits.
+    #[serde(skip_serializing_if = "crate::types::is_default")]
+    pub redirect_status: u32,
 }
 
 /// One weighted destination of a route.
@@ -84,6 +95,15 @@ pub struct ExplainedSplit {
     /// Set if a request was given and a target is in another datacenter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forwarded_request: Option<ForwardedRequest>,
+    /// The backend of an attached route, as `NAME.NAMESPACE.svc:PORT`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub backend: String,
+    /// If not 0, the backend is invalid. Its requests get this status, and it has no targets.
+    #[serde(skip_serializing_if = "crate::types::is_default")]
+    pub error_status: u32,
+    /// Whether the backend has no pod with a sidecar. No intention applies to it.
+    #[serde(skip_serializing_if = "crate::types::is_default")]
+    pub is_outside_mesh: bool,
 }
 
 /// A request after all rewrites and header changes of the calling proxy.

@@ -207,3 +207,8 @@ pub fn parse_service_host(backend: &str) -> Option<ObjectName> {
     (is_namespace_name(name) && is_namespace_name(namespace))
         .then(|| ObjectName { namespace: namespace.to_owned(), name: name.to_owned() })
 }
+
+/// The inverse of [`parse_service_host`].
+pub fn service_host(service: &ObjectName) -> String {
+    format!("{}.{}.svc", service.name, service.namespace)
+}

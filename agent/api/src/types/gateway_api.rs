@@ -31,6 +31,10 @@ pub const MAX_GATEWAY_BYTES: usize = 16 << 20;
 pub const MAX_CERTIFICATE_BYTES: usize = 4 << 20;
 /// The feature level from which servers store a [`ClientsRecord`].
 pub const CLIENTS_LEVEL: u32 = 17;
+/// The feature level from which servers store a [`ServiceParent`].
+pub const SERVICE_PARENTS_LEVEL: u32 = 17;
+/// Maximum sum of [`RouteRecord::bytes_in_sidecar`] for the routes of one namespace.
+pub const MAX_NAMESPACE_ROUTE_BYTES: usize = 8 << 20;
 /// Added for each route, split and host, which need far more memory than their encoded size.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -127,6 +131,18 @@ pub struct RouteRecord {
     pub rules: Vec<RouteRule>,
     /// The backends of all splits, sorted and without duplicates.
     pub backends: Vec<BackendReference>,
+    /// Sorted and without duplicates. A TCPRoute has none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub services: Vec<ServiceParent>,
+}
+
+/// A port of a Kubernetes Service whose requests from transparent pods follow a route. A route in
+/// another namespace than the Service's applies only to the pods of that namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ServiceParent {
+    pub service: ObjectName,
+    pub port: u16,
 }
 
 /// The binding of a route to one listener.
@@ -154,7 +170,7 @@ pub struct RouteRule {
 
 /// One port of a Kubernetes Service. Its endpoints are in the Service's
 /// [`ServiceRoute`](super::kubernetes::ServiceRoute).
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct BackendReference {
     pub service: ObjectName,
@@ -241,6 +257,21 @@ impl Record {
     pub fn has_clients(&self) -> bool {
         matches!(self, Self::Gateway(gateway) if !is_default(&gateway.clients))
     }
+
+    pub fn as_route(&self) -> Option<&RouteRecord> {
+        match self {
+            Self::Route(route) => Some(route),
+            Self::Certificate(_) | Self::Gateway(_) => None,
+        }
+    }
+
+    /// Returns the feature level of the record's optional parts, if it has any.
+    pub fn feature_level(&self) -> Option<u32> {
+        let has_services = self.as_route().is_some_and(|route| !route.services.is_empty());
+        has_services
+            .then_some(SERVICE_PARENTS_LEVEL)
+            .or(self.has_clients().then_some(CLIENTS_LEVEL))
+    }
 }
 
 impl ClientsRecord {
@@ -262,16 +293,29 @@ impl RouteRecord {
     /// Estimates how much the route adds to the configuration of `gateway`. Each host has its own
     /// copy of the rules, and each match has its own copy of its rule's actions.
     pub fn bytes_on(&self, gateway: &ObjectName) -> usize {
+        let own = self.attachments.iter().filter(|it| it.gateway == *gateway);
+        let hosts: usize = own.map(|it| it.hostnames.len().max(1)).sum();
+        self.rule_bytes().saturating_mul(hosts).saturating_add(self.backend_bytes())
+    }
+
+    /// Estimates how much the route adds to the configuration of a sidecar that may call all of its
+    /// Services.
+    pub fn bytes_in_sidecar(&self) -> usize {
+        (self.rule_bytes() + self.backend_bytes()).saturating_mul(self.services.len())
+    }
+
+    fn backend_bytes(&self) -> usize {
+        4 * OVERHEAD_BYTES * self.backends.len()
+    }
+
+    fn rule_bytes(&self) -> usize {
         let of_rule = |rule: &RouteRule| {
             let Encoded(actions) = &rule.actions;
             let of_actions = actions.encoded_len() + OVERHEAD_BYTES * (1 + actions.splits.len());
             let of_matches: usize = rule.matches.iter().map(|it| it.0.encoded_len()).sum();
             of_matches + of_actions * rule.matches.len().max(1)
         };
-        let per_host = self.rules.iter().map(of_rule).sum::<usize>() + 2 * OVERHEAD_BYTES;
-        let own = self.attachments.iter().filter(|it| it.gateway == *gateway);
-        let hosts: usize = own.map(|it| it.hostnames.len().max(1)).sum();
-        per_host.saturating_mul(hosts).saturating_add(4 * OVERHEAD_BYTES * self.backends.len())
+        self.rules.iter().map(of_rule).sum::<usize>() + 2 * OVERHEAD_BYTES
     }
 }
 

@@ -178,7 +178,7 @@ pub struct PodSettings {
 
 /// The protocol of an application port. If Services disagree about a port, the first variant wins,
 /// so that no Service turns off the HTTP rules that another one asks for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PortProtocol {
     Http,

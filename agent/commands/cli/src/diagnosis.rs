@@ -423,6 +423,9 @@ pub(crate) fn unapplied_findings<'a>(
             true if entry.cause == UnappliedCause::UnlinkedDestination => {
                 "add it to Services in a terminating-gateway entry, and run that gateway".to_owned()
             }
+            true if entry.cause == UnappliedCause::AttachedRoute => format!(
+                "other ports and explicit upstreams still follow it: lictor config read {flags}"
+            ),
             true => format!(
                 "correct or remove these settings; lictor config read {flags} shows the entry"
             ),

@@ -1,6 +1,7 @@
 //! `lictor doctor`: diagnoses problems with an agent and its cluster, and suggests fixes.
 
 mod application_ports;
+mod attached_routes;
 mod authority;
 mod bypass;
 mod certificates;
@@ -30,6 +31,7 @@ use lictor_api::{
     client::{Answer, Client},
     contract::CONSUL_SERVICE,
     types::{
+        attached_route::ATTACHED_ROUTES_PATH,
         config_entry::unapplied::REPORT_PATH,
         gateway::{GATEWAYS_PATH, PATHS_PARAMETER},
         rebuild::REBUILD_PATH,
@@ -92,7 +94,8 @@ renewal is overdue.
 Failing calls in the mesh and subsets that match no instance count as broken. Denied calls cause a
 warning. So do a gateway without a healthy instance, an unhealthy status of a gateway or route, and
 a backend that denies its gateway. It also warns about a Destination that no terminating gateway
-links, and about a mesh gateway mode that is in use without a healthy mesh gateway.
+links, about a mesh gateway mode that is in use without a healthy mesh gateway, and about a route of
+a Kubernetes Service whose backend has no ready endpoint.
 
 A proxy with a taken port or an unusable certificate counts as broken. The verdict is unknown if a
 healthy proxy does not respond to the servers, has not applied its configuration, or has hanging calls.
@@ -184,6 +187,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         traffic: no_leader(),
         empty_targets: no_leader(),
         gateways: no_leader(),
+        attached_routes: no_leader(),
         links: LinkReports::default(),
         envoy_problems: Ok(None),
         degraded: Ok(None),
@@ -210,6 +214,7 @@ async fn add_leader_facts(client: &Client, facts: &mut DoctorFacts) {
         calls,
         empty_targets,
         gateways,
+        attached_routes,
         links,
         envoys,
         degraded,
@@ -221,6 +226,7 @@ async fn add_leader_facts(client: &Client, facts: &mut DoctorFacts) {
         fetch_traffic(client, &[]),
         fetch_evidence(client, EMPTY_TARGETS_PATH, &[]),
         Box::pin(fetch_evidence(client, GATEWAYS_PATH, &[(PATHS_PARAMETER, "")])),
+        Box::pin(fetch_evidence(client, ATTACHED_ROUTES_PATH, &[])),
         Box::pin(LinkReports::fetch(client)),
         Box::pin(fetch_problems(client, "")),
         Box::pin(degraded::fetch(client)),
@@ -232,6 +238,7 @@ async fn add_leader_facts(client: &Client, facts: &mut DoctorFacts) {
     (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
     (facts.gateways, facts.links, facts.rebuild) = (gateways, links, rebuild);
     (facts.envoy_problems, facts.degraded, facts.security) = (envoys, degraded, security);
+    facts.attached_routes = attached_routes;
     facts.elsewhere = Box::pin(elsewhere::omit(client, facts)).await;
 }
 

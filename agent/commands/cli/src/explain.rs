@@ -3,6 +3,7 @@
 //! The servers evaluate the same compiled routes and intentions that sidecars receive.
 //! Certificates are fetched from the sidecars themselves, and live traffic from the leader.
 
+mod attached_routes;
 mod authorization;
 mod catalog;
 mod connection;
@@ -98,6 +99,8 @@ Examples:
       Starts at the listeners and routes of the gateway edge. Without a host, it tries those of api.
   lictor explain edge legacy.shop.svc
       Checks the routes of a Kubernetes gateway to the Service shop/legacy, which has no sidecars.
+  lictor explain web.shop api.shop -header 'host: api:8080'
+      Follows the HTTPRoutes of port 8080 of the Service api, if web is a transparent pod.
   lictor explain -sidecar 127.0.0.1:19000 web db
       Also shows recent failures of a sidecar started with -admin-bind 127.0.0.1:19000.
   lictor explain -upstream-datacenter dc2 web db

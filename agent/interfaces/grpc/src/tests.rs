@@ -176,6 +176,7 @@ impl TestAgent {
             supports_gateways: true,
             supports_sni: true,
             supports_address_guard: true,
+            supports_attached_routes: true,
             key_directories: Vec::new(),
         };
         Ok(self.client.clone().watch(request).await?.into_inner())

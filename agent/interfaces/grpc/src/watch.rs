@@ -341,6 +341,7 @@ impl Watch {
             supports_namespace_wildcards: self.request.supports_namespace_wildcards,
             supports_sni: self.request.supports_sni,
             supports_address_guard: self.request.supports_address_guard,
+            supports_attached_routes: self.request.supports_attached_routes,
             key_directories: &self.request.key_directories,
             node: self.target.node(),
             viewer: viewer.as_ref(),

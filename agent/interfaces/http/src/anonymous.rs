@@ -27,7 +27,7 @@ pub(super) fn may_be_filtered(caller: &Caller, route: &Route, request: &Request)
             &[Service]
         }
         "/v1/internal/empty-targets" | "/v1/internal/gateways" => &[Node, Service],
-        "/v1/internal/ui/sidecar-problems" => &[Node, Service],
+        "/v1/internal/attached-routes" | "/v1/internal/ui/sidecar-problems" => &[Node, Service],
         "/v1/internal/traffic" | "/v1/internal/ui/sidecar/" => &[Service],
         "/v1/catalog/datacenters" => &[],
         "/v1/agent/checks" | "/v1/internal/ui/services" => &[Node, Service],

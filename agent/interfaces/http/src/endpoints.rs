@@ -5,6 +5,7 @@
 
 mod acl;
 mod agent;
+mod attached_routes;
 mod catalog;
 mod claim;
 mod config_entry;

@@ -9,6 +9,7 @@
 //! changed. Blocking queries and the `X-Consul-Index` header use these values.
 
 pub mod acl;
+pub mod attached_route;
 mod autopilot;
 pub mod catalog;
 pub mod certificate_authority;
@@ -35,6 +36,7 @@ pub mod view;
 pub mod watch;
 
 pub use acl::Acl;
+pub use attached_route::AttachedRoutes;
 pub use catalog::{Catalog, Instance, IpAddresses};
 pub use certificate_authority::CertificateAuthority;
 pub use claim::Claims;

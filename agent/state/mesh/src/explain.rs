@@ -2,6 +2,7 @@
 //!
 //! The explanation evaluates the same compiled routes and permissions that sidecars receive.
 
+mod attached;
 mod caller_mode;
 mod conditions;
 mod decision;
@@ -37,12 +38,15 @@ use lictor_core::{
 use lictor_rules::{HeaderEditor, InvalidRule, MatchList, PrefixRewrite, shadowing_route};
 
 use self::{
-    caller_mode::{is_query, registered_mode, upstream_service},
-    conditions::describe_conditions,
+    attached::explain_attached_routes,
+    caller_mode::{is_query, registered_mode},
     gateway_stage::{ClientRequest, explain_gateway},
     header_changes::change_headers,
     hops::{GatewayPath, PathFinder},
     service_backends::{count_identity_only_pods, explain_outside_backend},
+};
+pub(crate) use self::{
+    caller_mode::upstream_service, conditions::describe_conditions, gateway_view::percent,
 };
 pub use self::{
     decision::{Traffic, explain_decision},
@@ -155,7 +159,9 @@ pub fn explain_routes(
         Resolution::Chain => {
             return match GatewayView::find(state, query.viewer, query.source) {
                 Some(view) => explain_gateway_routes(state, query, view),
-                None => explain_chain(state, query, "", RefusedTargets::new()),
+                None => explain_attached_routes(state, query)
+                    .map_err(|error| InvalidEntry::Rule(error.0))?
+                    .map_or_else(|| explain_chain(state, query, "", RefusedTargets::new()), Ok),
             };
         }
         Resolution::ChainIn(_) => return explain_chain(state, query, "", RefusedTargets::new()),
@@ -201,15 +207,21 @@ fn explain_gateway_routes(
     if let Some(split) = &stage.split {
         explanation.routes.iter_mut().for_each(|route| apply_gateway_settings(route, split));
     }
-    // An HTTPRoute object may set a credential in a header, and no read permission reveals it.
+    if view.is_kubernetes {
+        hide_added_headers(&mut explanation, query);
+    }
+    Ok(RouteExplanation { gateway: Some(stage.explanation), ..explanation })
+}
+
+/// An HTTPRoute object may set a credential in a header, and no read permission reveals it.
+fn hide_added_headers(explanation: &mut RouteExplanation, query: RouteQuery<'_>) {
     let may_write = query.viewer.is_none_or(|viewer| viewer.may(&Access::Mesh { write: true }));
-    if let Some(original) = query.request.filter(|_| view.is_kubernetes && !may_write) {
+    if let Some(original) = query.request.filter(|_| !may_write) {
         let splits = explanation.routes.iter_mut().flat_map(|route| &mut route.splits);
         for request in splits.filter_map(|split| split.forwarded_request.as_mut()) {
             request.headers = describe_request(original).headers;
         }
     }
-    Ok(RouteExplanation { gateway: Some(stage.explanation), ..explanation })
 }
 
 /// A gateway route's timeouts and retries replace those of the backend's own route.
@@ -258,7 +270,7 @@ fn explain_chain(
         routes,
         is_truncated: explainer.is_truncated,
         shadowed_route: explainer.shadowed_route,
-        gateway: None,
+        ..RouteExplanation::default()
     })
 }
 
@@ -348,6 +360,7 @@ impl<'a> RouteExplainer<'a> {
             max_retries: retry.max_retries,
             retry_on: retry_conditions(&retry),
             splits,
+            redirect_status: 0,
         })
     }
 

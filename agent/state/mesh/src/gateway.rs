@@ -41,6 +41,7 @@ pub use self::{
 };
 pub(crate) use self::{
     guards::{Guards, Refusal, RefusedTargets},
+    host_table::sort_by_precedence,
     model::{Backend, ServiceBackend},
     tls::MESH_CERTIFICATE,
 };

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod attached_routes;
 pub mod central;
 pub mod chain;
 pub mod empty_targets;

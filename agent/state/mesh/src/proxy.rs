@@ -24,7 +24,7 @@ mod memo;
 mod outbound;
 mod policy;
 mod request_handling;
-mod service_route;
+pub(crate) mod service_route;
 mod settings;
 mod shared_list;
 mod transparent;
@@ -55,9 +55,9 @@ use self::view::MeshView;
 pub use self::{
     cache::CompileCache,
     config::{
-        Cluster, ClusterLimits, ClusterSettings, Endpoint, Entrance, GatewayHop, ListenAddress,
-        OutlierDetection, PodEndpoint, ResolvedUpstream, RouteMatch, ServicePort, TrustBundle,
-        Upstream, Upstreams,
+        AttachedRouteList, Cluster, ClusterLimits, ClusterSettings, Endpoint, Entrance, GatewayHop,
+        ListenAddress, OutlierDetection, PodEndpoint, ResolvedUpstream, RouteMatch, ServicePort,
+        TrustBundle, Upstream, Upstreams,
     },
     endpoints::wan_address,
     gateway::{GatewayConfig, LinkedService},
@@ -186,6 +186,8 @@ pub struct CompileOptions<'a> {
     pub supports_sni: bool,
     /// Whether a terminating gateway's version can refuse local addresses.
     pub supports_address_guard: bool,
+    /// Whether the proxy's version can apply the routes that are attached to Kubernetes Services.
+    pub supports_attached_routes: bool,
     /// The directories from which a terminating gateway may read private keys.
     pub key_directories: &'a [String],
     /// The catalog node of a registered proxy. The node may supply the proxy's locality.

@@ -12,6 +12,8 @@ use serde_json::Value;
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct GatewayApi {
     pub enabled: bool,
+    /// Whether routes can attach to Services. Does not depend on `enabled`.
+    pub mesh_routes: bool,
     /// The GatewayClasses that the operator creates if they do not exist.
     pub class_names: Vec<String>,
     /// Number of pods of a new Gateway.
@@ -43,10 +45,18 @@ pub enum ServiceType {
     ClusterIp,
 }
 
+impl GatewayApi {
+    /// Returns whether the operator reads routes, for Gateways or for Services.
+    pub fn has_routes(&self) -> bool {
+        self.enabled || self.mesh_routes
+    }
+}
+
 impl Default for GatewayApi {
     fn default() -> Self {
         Self {
             enabled: false,
+            mesh_routes: false,
             class_names: vec!["lictor".to_owned(), "consul".to_owned()],
             replicas: 1,
             min_replicas: None,

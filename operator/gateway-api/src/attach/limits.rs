@@ -11,7 +11,7 @@ use prost::Message as _;
 use super::parent::Parent;
 use crate::{gateway::ManagedGateway, problem::Problem};
 
-const LIMIT_EXCEEDED: &str = "LimitExceeded";
+pub(super) const LIMIT_EXCEEDED: &str = "LimitExceeded";
 /// More than the JSON around the values of a record, a rule, a match, an attachment or a backend.
 const JSON_OVERHEAD_BYTES: usize = 96;
 
@@ -22,11 +22,7 @@ pub(super) fn admit(
     parents: &mut [Parent<'_>],
     gateways: &mut [ManagedGateway<'_>],
 ) {
-    if is_too_large(record) {
-        let message = format!(
-            "the route and its attachments exceed {} KiB: split it into several routes",
-            MAX_RECORD_BYTES >> 10
-        );
+    if let Err(message) = check_size(record) {
         reject(parents.iter_mut(), &message);
         record.attachments.clear();
     }
@@ -58,6 +54,16 @@ fn reject<'a, 'b: 'a>(parents: impl Iterator<Item = &'a mut Parent<'b>>, message
     }
 }
 
+pub(super) fn check_size(record: &RouteRecord) -> Result<(), String> {
+    if !is_too_large(record) {
+        return Ok(());
+    }
+    Err(format!(
+        "the route and its attachments exceed {} KiB: split it into several routes",
+        MAX_RECORD_BYTES >> 10
+    ))
+}
+
 fn is_too_large(record: &RouteRecord) -> bool {
     let limit = MAX_RECORD_BYTES - r#"{"Route":}"#.len();
     json_bound(record) > limit && !serde_json::to_vec(record).is_ok_and(|json| json.len() <= limit)
@@ -76,5 +82,6 @@ fn json_bound(record: &RouteRecord) -> usize {
         bytes += of_name(&attachment.gateway) + attachment.listener.len();
         bytes += attachment.hostnames.iter().map(|it| it.len() + r#""","#.len()).sum::<usize>();
     }
+    bytes += record.services.iter().map(|parent| of_name(&parent.service)).sum::<usize>();
     bytes + record.backends.iter().map(|backend| of_name(&backend.service)).sum::<usize>()
 }

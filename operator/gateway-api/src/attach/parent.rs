@@ -96,6 +96,37 @@ fn shared_hostnames<'a>(route: &'a Route, of_listener: &'a str) -> Option<Vec<&'
     (!shared.is_empty()).then_some(shared)
 }
 
+/// Returns the conditions that every kind of parent has. `acceptance` is the parent's message.
+pub(super) fn route_conditions(
+    route: &Route,
+    acceptance: Result<String, &Problem>,
+    unresolved: Option<&Problem>,
+    skipped: Option<&Problem>,
+) -> Conditions {
+    let rejection = route.rejection.as_ref().or(acceptance.as_ref().err().copied());
+    let mut conditions = Conditions::new(route.generation);
+    conditions.report(ACCEPTED, rejection, &acceptance.unwrap_or_default());
+    conditions.report(RESOLVED_REFS, unresolved, "all backends are resolved");
+    if rejection.is_none() {
+        conditions.warn(PARTIALLY_INVALID, route.dropped_rules.as_ref());
+        conditions.warn(INSECURE_CORS, route.insecure_cors().as_ref());
+    }
+    conditions.warn(UNSUPPORTED_FIELD, skipped);
+    conditions
+}
+
+pub(super) fn parent_status(
+    reference: &ParentReference,
+    conditions: Conditions,
+) -> RouteParentStatus {
+    RouteParentStatus {
+        parent_ref: reference.clone(),
+        controller_name: GATEWAY_CONTROLLER.to_owned(),
+        conditions: conditions.list,
+        ..RouteParentStatus::default()
+    }
+}
+
 impl Parent<'_> {
     /// `unresolved` is the problem of the route's backends.
     pub(super) fn status(
@@ -104,21 +135,9 @@ impl Parent<'_> {
         gateway: &ManagedGateway<'_>,
         unresolved: Option<&Problem>,
     ) -> RouteParentStatus {
-        let rejection = route.rejection.as_ref().or(self.bindings.as_ref().err());
-        let mut conditions = Conditions::new(route.generation);
-        conditions.report(ACCEPTED, rejection, &self.describe_acceptance(route, gateway));
-        conditions.report(RESOLVED_REFS, unresolved, "all backends are resolved");
-        if rejection.is_none() {
-            conditions.warn(PARTIALLY_INVALID, route.dropped_rules.as_ref());
-            conditions.warn(INSECURE_CORS, route.insecure_cors().as_ref());
-        }
-        conditions.warn(UNSUPPORTED_FIELD, route.skipped.as_ref());
-        RouteParentStatus {
-            parent_ref: self.reference.clone(),
-            controller_name: GATEWAY_CONTROLLER.to_owned(),
-            conditions: conditions.list,
-            ..RouteParentStatus::default()
-        }
+        let acceptance = self.bindings.as_ref().map(|_| self.describe_acceptance(route, gateway));
+        let conditions = route_conditions(route, acceptance, unresolved, route.skipped.as_ref());
+        parent_status(self.reference, conditions)
     }
 
     /// The specification also accepts a route that gets no traffic, so the message says why.

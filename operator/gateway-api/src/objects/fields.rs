@@ -39,3 +39,11 @@ pub struct RouteGroupKind {
     #[serde(flatten)]
     pub unknown: Fields,
 }
+
+impl ParentReference {
+    /// The API server fills in the Gateway API's group if a reference omits its own.
+    pub(crate) fn is_service(&self) -> bool {
+        self.kind.as_deref() == Some("Service")
+            && matches!(self.group.as_deref(), None | Some("" | "core" | super::GROUP))
+    }
+}

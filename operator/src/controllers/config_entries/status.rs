@@ -3,6 +3,9 @@
 //! `Synced` reports whether the servers have stored the resource's config entry. `Effective`
 //! reports whether all fields of the entry take effect.
 
+use std::collections::BTreeMap;
+
+use lictor_api::types::attached_route::OverriddenEntry;
 use lictor_crds::schema::Condition;
 use lictor_operator_base::config::Config;
 
@@ -75,6 +78,22 @@ pub fn conditions(
         (None, None) => condition("Effective", true, "Effective", String::new()),
     };
     vec![synced, effective]
+}
+
+/// Makes `Effective` false if a route on a Service takes precedence over the object's entry.
+pub fn mark_overridden(
+    conditions: &mut [Condition],
+    object: &Object,
+    warnings: &BTreeMap<OverriddenEntry, String>,
+) {
+    let effective =
+        conditions.iter_mut().find(|it| it.r#type == "Effective" && it.status == "True");
+    let Some(effective) = effective.filter(|_| !warnings.is_empty()) else { return };
+    let Some(name) = object.configured_service_name() else { return };
+    if let Some(warning) = warnings.get(&OverriddenEntry { kind: object.kind.entry.into(), name }) {
+        (effective.status, effective.reason) = ("False".into(), "OverriddenByRoute".into());
+        effective.message.clone_from(warning);
+    }
 }
 
 /// Compares two conditions, ignoring their transition times.

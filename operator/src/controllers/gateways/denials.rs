@@ -76,11 +76,11 @@ async fn find_denials<'a, S: Servers>(
     routes: &RouteControllerHandle,
     uses: &'a [BackendUse],
 ) -> Option<Vec<(&'a ObjectReference, String)>> {
-    if uses.is_empty() {
+    if uses.iter().all(|it| it.gateways.is_empty()) {
         return Some(Vec::new());
     }
     let mut mesh_services = MeshServices::new();
-    for service in uses.iter().flat_map(|it| &it.services) {
+    for service in uses.iter().filter(|it| !it.gateways.is_empty()).flat_map(|it| &it.services) {
         let find = || routes.mesh_services_of(&(service.namespace.clone(), service.name.clone()));
         mesh_services.entry(service).or_insert_with(find);
     }
@@ -120,7 +120,7 @@ fn find_suspects<'a>(
         }
     }
     let mut suspects = Vec::new();
-    for BackendUse { route, gateways, services } in uses {
+    for BackendUse { route, gateways, services, .. } in uses {
         for source in gateways.iter().map(&name_of) {
             let mut destinations = BTreeSet::new();
             for service in services {
@@ -161,6 +161,7 @@ mod tests {
             route: ObjectReference::default(),
             gateways: vec![object("edge")],
             services: services.clone(),
+            parents: Vec::new(),
         }];
         let suspects = find_suspects(&uses, &mesh_services.into(), &report, |it| it.name.clone());
         assert_eq!(Vec::from_iter(suspects.iter().map(|it| it.2.as_str())), ["api", "second"]);

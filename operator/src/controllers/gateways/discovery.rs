@@ -35,6 +35,7 @@ const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
 /// Kept small, because a route takes several KiB until it is converted.
 pub(super) const PAGE_SIZE: u32 = 100;
 pub(super) const CLASS_KIND: &str = "GatewayClass";
+pub(super) const GATEWAY_KINDS: [&str; 2] = [CLASS_KIND, "Gateway"];
 const TLS_POLICY: &str = "BackendTLSPolicy";
 
 type Resources = BTreeMap<String, ApiResource>;
@@ -52,7 +53,7 @@ struct WatchedKind {
 pub(super) async fn run<S>(tasks: Tasks, context: Arc<Context<S>>, view: Arc<SharedView>) {
     let (client, same_spec) = (&context.client, Route::has_same_spec);
     let with = (client, &view);
-    let mut kinds = [
+    let mut kinds = vec![
         WatchedKind::new(with, CLASS_KIND, |it| &mut it.classes, identity, PartialEq::eq),
         WatchedKind::new(with, "Gateway", |it| &mut it.gateways, identity, PartialEq::eq),
         WatchedKind::new(with, "ReferenceGrant", |it| &mut it.grants, identity, PartialEq::eq),
@@ -61,7 +62,9 @@ pub(super) async fn run<S>(tasks: Tasks, context: Arc<Context<S>>, view: Arc<Sha
         WatchedKind::new(with, "GRPCRoute", |it| &mut it.grpc_routes, Route::from_grpc, same_spec),
         WatchedKind::new(with, "TCPRoute", |it| &mut it.tcp_routes, Route::from_tcp, same_spec),
     ];
-    let names = kinds.each_ref().map(|it| it.kind);
+    let has_gateways = context.config.gateway_api.enabled;
+    kinds.retain(|it| has_gateways || !GATEWAY_KINDS.contains(&it.kind));
+    let names = Vec::from_iter(kinds.iter().map(|it| it.kind));
     let mut last_error = LastError::default();
     loop {
         let polled = async {
@@ -69,7 +72,7 @@ pub(super) async fn run<S>(tasks: Tasks, context: Arc<Context<S>>, view: Arc<Sha
             for kind in &mut kinds {
                 kind.update(&tasks, &view, resources.get(kind.kind)).await;
             }
-            match resources.get(CLASS_KIND) {
+            match resources.get(CLASS_KIND).filter(|_| has_gateways) {
                 Some(resource) => create_classes(&context, &view, resource).await,
                 None => Ok(()),
             }

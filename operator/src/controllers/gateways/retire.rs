@@ -1,7 +1,7 @@
 //! Removes the records and corrects the statuses after the Gateway API is turned off or lictor
 //! is uninstalled.
 
-use std::{collections::BTreeMap, convert::identity, fmt::Debug, sync::Arc};
+use std::{collections::BTreeMap, convert::identity, fmt::Debug, future::pending, sync::Arc};
 
 use kube::{Api, Client, Resource, api::ListParams, core::ApiResource};
 use lictor_gateway_api::{Route, retired_statuses};
@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use super::{
-    discovery::{CLASS_KIND, PAGE_SIZE, discover},
+    discovery::{CLASS_KIND, GATEWAY_KINDS, PAGE_SIZE, discover},
     records::clear,
     report,
     statuses::{plan, send_all},
@@ -22,7 +22,7 @@ use crate::{
     watch::cache::object_key,
 };
 
-const KINDS: [&str; 5] = [CLASS_KIND, "Gateway", "HTTPRoute", "GRPCRoute", "TCPRoute"];
+pub const ALL_KINDS: [&str; 5] = [CLASS_KIND, "Gateway", "HTTPRoute", "GRPCRoute", "TCPRoute"];
 /// A write is lost if its object has changed since the list.
 const MAX_ROUNDS: usize = 5;
 
@@ -40,24 +40,29 @@ pub(super) async fn run<S: Servers>(context: Arc<Context<S>>) {
         rebuild.wait_for(Stage::Gateways).await;
         rebuild.begin_pass(&[Stage::Gateways]).complete();
     };
-    let statuses = async {
-        let mut backoff = backoff();
-        // The operator has the permissions only if the feature was on before.
-        while let Err(error) = Box::pin(retire_statuses(client)).await
-            && !matches!(&error, kube::Error::Api(status) if status.code == 403)
-        {
-            tracing::warn!(%error, "failed to update the statuses of the Gateway API's objects");
-            sleep(backoff.next_pause()).await;
-        }
-    };
-    tokio::join!(records, statuses, std::future::pending::<()>());
+    tokio::join!(records, retire_until_done(client, &ALL_KINDS), pending::<()>());
 }
 
-pub async fn retire_statuses(client: &Client) -> Result<(), kube::Error> {
-    let resources = discover(client, &KINDS).await?;
+/// Corrects the statuses of Gateways while only routes on Services are on. Never returns.
+pub(super) async fn gateways(client: Client) {
+    tokio::join!(retire_until_done(&client, &GATEWAY_KINDS), pending::<()>());
+}
+
+async fn retire_until_done(client: &Client, kinds: &[&'static str]) {
+    let mut backoff = backoff();
+    // The operator has the permissions only if the feature was on before.
+    while let Err(error) = Box::pin(retire_statuses(client, kinds)).await
+        && !matches!(&error, kube::Error::Api(status) if status.code == 403)
+    {
+        tracing::warn!(%error, "failed to update the statuses of the Gateway API's objects");
+        sleep(backoff.next_pause()).await;
+    }
+}
+
+pub async fn retire_statuses(client: &Client, kinds: &[&'static str]) -> Result<(), kube::Error> {
+    let resources = discover(client, kinds).await?;
     for _ in 0..MAX_ROUNDS {
-        let served =
-            KINDS.into_iter().filter_map(|kind| Some((kind, resources.get(kind)?.clone())));
+        let served = kinds.iter().filter_map(|&kind| Some((kind, resources.get(kind)?.clone())));
         let view = &mut View { resources: served.collect(), ..View::default() };
         list(client, view, CLASS_KIND, |it| &mut it.classes, identity).await?;
         list(client, view, "Gateway", |it| &mut it.gateways, identity).await?;

@@ -68,12 +68,19 @@ impl View {
 
 impl SharedView {
     /// Starts the watches of the kinds that every cluster has.
-    pub(super) fn start(tasks: &Tasks, client: &Client) -> Arc<Self> {
+    pub(super) fn start(tasks: &Tasks, client: &Client, has_gateways: bool) -> Arc<Self> {
         let (shared, all) = (Arc::new(Self::default()), watcher::Config::default());
         let view = Arc::clone(&shared);
         follow(tasks, Api::<Service>::all(client.clone()), all.clone(), move |event| {
             view.apply(|it| &mut it.services, event, BackendService::of, PartialEq::eq);
         });
+        if !has_gateways {
+            shared.clear(|it| &mut it.classes);
+            shared.clear(|it| &mut it.gateways);
+            shared.clear(|it| &mut it.namespace_labels);
+            shared.clear(|it| &mut it.secret_versions);
+            return shared;
+        }
         let (namespaces, view) = (Api::all(client.clone()), Arc::clone(&shared));
         follow(tasks, namespaces, all.clone(), move |event| {
             let labels = |it: PartialObjectMeta<Namespace>| it.metadata.labels.unwrap_or_default();
@@ -114,7 +121,7 @@ impl SharedView {
         }
     }
 
-    /// Records that the cluster has no CRD for a kind.
+    /// Records that a kind is not watched, for example because the cluster lacks its CRD.
     pub(super) fn clear<V>(&self, cache: CacheOf<V>) {
         let mut view = self.lock();
         let cache = cache(&mut view);

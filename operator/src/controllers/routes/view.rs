@@ -45,7 +45,7 @@ pub(super) struct RouteInputs {
     mesh_services: MeshServicesByNamespace,
     /// `None` unless the Gateway API is enabled.
     sidecar_pods: Option<SidecarPods>,
-    /// The Services that gateways forward to. While this is unknown, every stored route counts.
+    /// The backends and parents of the Gateway API's routes. While this is unknown, every stored route counts.
     gateway_backends: Option<BTreeSet<Key>>,
     /// Counts the changes of `gateway_backends`.
     pub(super) backend_revision: u64,
@@ -73,8 +73,8 @@ impl RouteInputs {
             slices_by_service: BTreeMap::new(),
             pods: None,
             mesh_services: MeshServicesByNamespace::new(),
-            sidecar_pods: config.gateway_api.enabled.then(SidecarPods::default),
-            gateway_backends: (!config.gateway_api.enabled).then(BTreeSet::new),
+            sidecar_pods: config.gateway_api.has_routes().then(SidecarPods::default),
+            gateway_backends: (!config.gateway_api.has_routes()).then(BTreeSet::new),
             backend_revision: 0,
             dirty: BTreeSet::new(),
         }

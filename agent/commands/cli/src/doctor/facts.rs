@@ -6,6 +6,7 @@ use lictor_api::{
     failure::JoinCause,
     types::{
         agent::Member,
+        attached_route::AttachedRoutesReport,
         config_entry::unapplied::Report,
         connect::CaRootList,
         gateway::GatewayReport,
@@ -56,6 +57,7 @@ pub(super) struct DoctorFacts {
     pub(super) traffic: Evidence<TrafficSummary>,
     pub(super) empty_targets: Evidence<Vec<EmptyTarget>>,
     pub(super) gateways: Evidence<GatewayReport>,
+    pub(super) attached_routes: Evidence<AttachedRoutesReport>,
     pub(super) links: LinkReports,
     pub(super) envoy_problems: Evidence<ProblemList>,
     pub(super) degraded: Evidence<ProblemList>,

@@ -166,6 +166,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     }
     findings.extend(facts.mesh_bypass_services.bypass_warnings());
     findings.extend(facts.namespace_wildcards.warnings());
+    findings.extend(super::attached_routes::findings(&facts.attached_routes));
     findings.extend(entries::findings(&facts.unapplied, &facts.gateways, has_leader));
     // The summary quotes the first warning, which should be about this datacenter.
     findings.extend(other_datacenters);

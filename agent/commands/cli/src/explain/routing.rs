@@ -12,6 +12,7 @@ use lictor_api::{
 };
 
 use super::{
+    attached_routes::{invalid_backend_finding, parent_findings},
     facts::{ConnectionFailure, ExplainFacts},
     failover,
 };
@@ -34,7 +35,9 @@ impl DestinationShare {
     pub(super) fn from_facts(facts: &ExplainFacts) -> Self {
         let Some(explanation) = facts.explanation() else { return Self::All };
         let is_own = |target: &ExplainedTarget| is_destination(target, facts);
-        if all_splits(explanation).all(|split| split.active().is_some_and(is_own)) {
+        if all_splits(explanation).next().is_none() && explanation.attached.is_some() {
+            Self::Nothing
+        } else if all_splits(explanation).all(|split| split.active().is_some_and(is_own)) {
             Self::All
         } else if all_splits(explanation).flat_map(|split| &split.targets).any(is_own) {
             Self::Part
@@ -127,8 +130,8 @@ pub(super) fn route_findings(facts: &ExplainFacts) -> Vec<Finding> {
     };
     let name = &facts.destination.name;
     let is_routed = matches!(explanation.protocol.as_str(), "http" | "http2" | "grpc");
-    let mut findings = Vec::new();
-    if facts.has_request && !all_splits(explanation).any(|split| is_routed || split.is_http) {
+    let mut findings = parent_findings(explanation);
+    if facts.has_request && !is_routed && !all_splits(explanation).any(|split| split.is_http) {
         let text = format!("{name} is proxied as TCP, so the request's details have no effect");
         let mend = format!("set Protocol = \"http\" in the service-defaults entry of {name}");
         findings.push(Finding::new(Verdict::Warning, "route", text, mend));
@@ -140,8 +143,13 @@ pub(super) fn route_findings(facts: &ExplainFacts) -> Vec<Finding> {
             continue;
         }
         findings.extend(is_routed.then(|| route_finding(route, facts.has_request)));
-        let targets = route.splits.iter();
-        findings.extend(targets.map(|split| target_finding(facts, split, is_routed, on_failure)));
+        if route.redirect_status > 0 {
+            continue;
+        }
+        findings.extend(route.splits.iter().map(|split| match split.error_status {
+            0 => target_finding(facts, split, is_routed, on_failure),
+            _ => invalid_backend_finding(explanation, split, on_failure),
+        }));
         findings.extend(is_routed.then(|| timeout_finding(facts, route)));
         findings.extend(is_routed.then(|| retry_finding(route)));
     }
@@ -193,6 +201,9 @@ fn route_finding(route: &ExplainedRoute, has_request: bool) -> Finding {
         (conditions, false) => format!("takes requests whose {conditions}"),
     };
     let rewrite = match route.prefix_rewrite.as_str() {
+        _ if route.redirect_status > 0 => {
+            format!("; it responds with a redirect ({})", route.redirect_status)
+        }
         "" => String::new(),
         prefix => format!("; it rewrites the matched path to {prefix}"),
     };
@@ -206,7 +217,12 @@ fn target_finding(
     on_failure: Verdict,
 ) -> Finding {
     let mut targets = split.targets.iter().map(describe_target);
-    let mut text = format!("{} % to {}", split.percent, targets.next().unwrap_or_default());
+    let backend = match split.backend.as_str() {
+        "" => String::new(),
+        backend => format!("{backend}, served by "),
+    };
+    let mut text =
+        format!("{} % to {backend}{}", split.percent, targets.next().unwrap_or_default());
     let failover = Vec::from_iter(targets);
     if !failover.is_empty() {
         text = format!("{text}; failover to {}", failover.join(", then "));
@@ -276,6 +292,9 @@ fn target_advice(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
         );
     }
     match split.targets.first() {
+        Some(primary) if !split.backend.is_empty() && primary.subset.is_empty() => {
+            format!("start a ready pod behind {}, or set its weight to 0", split.backend)
+        }
         Some(primary) if !primary.subset.is_empty() => format!(
             "start an instance that matches the subset's filter: lictor config read -kind \
              service-resolver -name {}",

@@ -51,7 +51,8 @@ pub(super) fn destination_rows(facts: &ExplainFacts) -> impl Iterator<Item = &Tr
         Some(_) if is_target_down(facts, row) => serving_split(facts, row).is_some(),
         Some(_) if has_gateway_route(row) => {
             let mut taken = facts.gateway().into_iter().flat_map(|gateway| &gateway.routes);
-            is_dialed(facts, row) && taken.any(|route| route.name == row.route)
+            let is_attached = requested.is_some_and(|route| route.name == row.route);
+            is_dialed(facts, row) && (is_attached || taken.any(|route| route.name == row.route))
         }
         Some(route) => is_dialed(facts, row) && row.route == route.name,
     })
@@ -72,7 +73,7 @@ fn is_other_upstream(facts: &ExplainFacts, row: &TrafficRow) -> bool {
     !is_plain && !is_explained_datacenter(facts, &row.destination_datacenter)
 }
 
-/// An API gateway labels its calls with `ROUTE/RULE` instead of the destination's own route.
+/// The routes of API gateways and Kubernetes Services label their calls with `ROUTE/RULE`.
 fn has_gateway_route(row: &TrafficRow) -> bool {
     row.route.contains('/')
 }
@@ -108,8 +109,9 @@ fn serving_split<'a>(facts: &'a ExplainFacts, row: &TrafficRow) -> Option<&'a Ex
             && target.datacenter.eq_ignore_ascii_case(&row.destination_datacenter)
             && (row.subset.is_empty() || target.subset == row.subset)
     };
-    let concerns_all_routes =
-        row.route.is_empty() || has_gateway_route(row) || is_target_down(facts, row);
+    let concerns_all_routes = row.route.is_empty()
+        || has_gateway_route(row) && explanation.attached.is_none()
+        || is_target_down(facts, row);
     reachable_routes(explanation)
         .filter(|route| concerns_all_routes || route.name == row.route)
         .flat_map(|route| &route.splits)

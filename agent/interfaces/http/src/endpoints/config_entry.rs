@@ -24,7 +24,9 @@ use lictor_core::{
     state::{ConfigEntries, State, Topic, WatchSet},
 };
 use lictor_filter::Filter;
-use lictor_mesh::{gateway, inspection::Inspection, intention, security, validation};
+use lictor_mesh::{
+    attached_routes, gateway, inspection::Inspection, intention, security, validation,
+};
 use lictor_runtime::pool;
 use tokio::task;
 
@@ -190,6 +192,7 @@ pub(super) async fn list_unapplied(cx: Context, request: Request) -> Result<Resp
         report.entries.extend(
             readable.iter().filter_map(|it| validation::ignored_by_gateway(inspection, it)),
         );
+        report.entries.extend(attached_routes::report::overridden_entries(inspection));
         report
     })
     .await;

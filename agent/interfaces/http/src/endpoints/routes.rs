@@ -11,9 +11,10 @@ use http::Method;
 use lictor_runtime::metrics::Sample;
 
 use super::{
-    acl, agent, catalog, claim, config_entry, connect, coordinate, discovery_chain, empty_targets,
-    event, gateway_record, gateways, health, keyring, kv, operator, pprof, prepared_query, rebuild,
-    security, service_route, session, snapshot, status, traffic, txn, ui,
+    acl, agent, attached_routes, catalog, claim, config_entry, connect, coordinate,
+    discovery_chain, empty_targets, event, gateway_record, gateways, health, keyring, kv, operator,
+    pprof, prepared_query, rebuild, security, service_route, session, snapshot, status, traffic,
+    txn, ui,
 };
 use crate::routes::{Action, Route};
 
@@ -132,6 +133,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/health/service/" [is_cached, uses_service_view, has_addresses] { GET health::list_service_health }
     "/v1/health/state/" [has_addresses] { GET health::list_checks_in_state }
     "/v1/internal/acl/authorize" { POST acl::permissions::check_permissions }
+    "/v1/internal/attached-routes" { GET attached_routes::report }
     "/v1/internal/claims" { GET claim::list, PUT claim::update }
     "/v1/internal/claims/" { PUT claim::set, DELETE claim::release }
     "/v1/internal/consul-origin" { PUT snapshot::record_consul_origin }

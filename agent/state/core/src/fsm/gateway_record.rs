@@ -2,18 +2,18 @@
 
 mod validate;
 
-use lictor_api::types::gateway_api::{CLIENTS_LEVEL, RecordChanges};
+use lictor_api::types::gateway_api::RecordChanges;
 
 use super::Response;
 use crate::{
     feature_level::GATEWAY_API_LEVEL,
-    state::{State, watch::Change},
+    state::{State, attached_route::RoutesBefore, watch::Change},
 };
 pub use validate::{InvalidRecord, validate};
 
 pub(super) fn feature_level(changes: &RecordChanges) -> u32 {
-    let has_clients = changes.updated.iter().any(|it| it.record.has_clients());
-    if has_clients { CLIENTS_LEVEL } else { GATEWAY_API_LEVEL }
+    let levels = changes.updated.iter().filter_map(|it| it.record.feature_level());
+    levels.max().unwrap_or(GATEWAY_API_LEVEL)
 }
 
 /// Applies the removals first, so an update wins over a removal of the same key.
@@ -23,12 +23,14 @@ pub(super) fn apply(
     changes: RecordChanges,
 ) -> Response {
     let RecordChanges { cluster, updated, removed } = changes;
+    let before = RoutesBefore::of(state);
     for key in &removed {
         state.gateway_records.remove(change, &cluster, key);
     }
     for update in updated {
         state.gateway_records.update(change, &cluster, update);
     }
+    before.wake_callers(state, change);
     Response::Done
 }
 

@@ -106,8 +106,8 @@ pub fn feature_level(saved: &State) -> u32 {
     if !saved.holders.revoked().by_service.is_empty() {
         return HOLDERS_LEVEL;
     }
-    if saved.gateway_records.has_clients() {
-        return lictor_api::types::gateway_api::CLIENTS_LEVEL;
+    if let Some(level) = saved.gateway_records.feature_level() {
+        return level;
     }
     if saved.observed_calls.has_plaintext_calls() {
         return PLAINTEXT_CALLS_LEVEL;

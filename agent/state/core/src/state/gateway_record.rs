@@ -9,7 +9,7 @@ use lictor_api::types::gateway_api::{
     RecordKind, RecordUpdate, RouteRecord,
 };
 
-use super::{Topic, watch::Change};
+use super::{AttachedRoutes, Topic, watch::Change};
 
 /// The records of all Kubernetes clusters.
 ///
@@ -18,6 +18,7 @@ use super::{Topic, watch::Change};
 #[derive(Debug, Clone, Default)]
 pub struct GatewayRecords {
     clusters: OrdMap<String, ClusterRecords>,
+    attached: AttachedRoutes,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -54,10 +55,12 @@ impl GatewayRecords {
     ) -> impl Iterator<Item = (&'a RecordKey, &'a RouteRecord)> + use<'a> {
         let records = self.clusters.get(gateway.cluster.as_str());
         let keys = records.and_then(|records| records.routes_by_gateway.get(&gateway.name));
-        keys.into_iter().flatten().filter_map(move |key| match &*records?.rows.get(key)?.record {
-            Record::Route(route) => Some((key, route)),
-            _ => None,
-        })
+        let keys = keys.into_iter().flatten();
+        keys.filter_map(move |key| Some((key, records?.rows.get(key)?.record.as_route()?)))
+    }
+
+    pub fn attached(&self) -> &AttachedRoutes {
+        &self.attached
     }
 
     /// Returns the digests of one Kubernetes cluster's records, sorted by key.
@@ -66,8 +69,10 @@ impl GatewayRecords {
         rows.map(|row| RecordDigest { key: row.key.clone(), digest: row.digest.clone() }).collect()
     }
 
-    pub(crate) fn has_clients(&self) -> bool {
-        self.clusters.values().flat_map(|it| it.rows.values()).any(|row| row.record.has_clients())
+    /// Returns the highest [`Record::feature_level`].
+    pub(crate) fn feature_level(&self) -> Option<u32> {
+        let rows = self.clusters.values().flat_map(|it| it.rows.values());
+        rows.filter_map(|row| row.record.feature_level()).max()
     }
 
     pub(crate) fn get(&self, cluster: &str, key: &RecordKey) -> Option<&Record> {
@@ -83,6 +88,8 @@ impl GatewayRecords {
                 wake_watchers(change, cluster, row);
             }
         }
+        old.iter().for_each(|old| self.attached.remove(cluster, old));
+        self.attached.insert(cluster, &update);
         records.insert(Arc::new(update));
     }
 
@@ -92,6 +99,7 @@ impl GatewayRecords {
         if records.rows.is_empty() {
             self.clusters.remove(cluster);
         }
+        self.attached.remove(cluster, &old);
         wake_watchers(change, cluster, &old);
     }
 
@@ -106,6 +114,7 @@ impl GatewayRecords {
     pub(super) fn from_rows(rows: Vec<SnapshotRow>) -> Self {
         let mut table = Self::default();
         for (cluster, row) in rows {
+            table.attached.insert(&cluster, &row);
             table.clusters.entry(cluster).or_default().insert(row);
         }
         table
@@ -135,11 +144,8 @@ impl ClusterRecords {
 
 /// Returns the gateway of each attachment of a route. Other records have none.
 fn attached_gateways(record: &Record) -> impl Iterator<Item = &ObjectName> {
-    let route = match record {
-        Record::Route(route) => Some(route),
-        Record::Certificate(_) | Record::Gateway(_) => None,
-    };
-    route.into_iter().flat_map(|route| &route.attachments).map(|attachment| &attachment.gateway)
+    let attachments = record.as_route().into_iter().flat_map(|route| &route.attachments);
+    attachments.map(|attachment| &attachment.gateway)
 }
 
 fn wake_watchers(change: &mut Change<'_>, cluster: &str, row: &RecordUpdate) {

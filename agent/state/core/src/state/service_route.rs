@@ -145,6 +145,12 @@ impl RouteKey {
         Topic::kubernetes_object(&self.cluster, "Endpoints", &self.name)
     }
 
+    /// Returns the key of another Service in the same cluster.
+    #[must_use]
+    pub fn sibling(&self, name: &RouteName) -> Self {
+        Self { cluster: self.cluster.clone(), name: name.clone() }
+    }
+
     fn of(cluster: &str, route: &ServiceRoute) -> Self {
         Self { cluster: cluster.to_owned(), name: route.route_name() }
     }

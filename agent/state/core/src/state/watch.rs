@@ -100,8 +100,8 @@ impl Topic {
         Self::IntentionsFrom(Folded::from_mixed_case(source))
     }
 
-    /// Returns the `Topic` of a Kubernetes object. `kind` is `Gateway`, `Secret`, `Service` or
-    /// `Endpoints`. The topic of a Gateway also covers its attached routes.
+    /// Returns the `Topic` of a Kubernetes object. `kind` is `Gateway`, `Secret`, `Service`,
+    /// `Endpoints` or `OpenRoutes`. The topic of a Gateway also covers its attached routes.
     ///
     /// These topics have no modification index, so a watcher must not compare indexes.
     pub fn kubernetes_object(cluster: &str, kind: &str, name: &ObjectName) -> Self {

@@ -29,7 +29,7 @@ pub(super) fn registered_mode(
 }
 
 /// Returns the catalog name of an upstream's service, or `None` for a prepared query.
-pub(super) fn upstream_service(state: &State, caller: &str, upstream: &Upstream) -> Option<String> {
+pub(crate) fn upstream_service(state: &State, caller: &str, upstream: &Upstream) -> Option<String> {
     if is_query(upstream) {
         return None;
     }

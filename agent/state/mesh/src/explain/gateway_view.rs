@@ -307,10 +307,9 @@ pub(super) fn tcp_routes(routes: &GatewayRoutes) -> impl Iterator<Item = Gateway
 }
 
 fn describe_splits(routes: &GatewayRoutes, splits: &[v1::GatewaySplit]) -> Vec<GatewaySplit> {
-    let total: f64 = splits.iter().map(|split| f64::from(split.weight)).sum();
     let described = splits.iter().map(|split| GatewaySplit {
         service: split.service.clone(),
-        percent: percent(f64::from(split.weight), total),
+        percent: percent(split, splits),
         error_status: split.error_status,
         is_outside_mesh: routes.is_outside_mesh(&split.service),
     });
@@ -326,6 +325,8 @@ pub(super) fn virtual_hosts(
 }
 
 /// A small weight is not rounded to 0, which means that a backend gets no traffic.
-fn percent(weight: f64, total: f64) -> f64 {
+pub(crate) fn percent(split: &v1::GatewaySplit, all: &[v1::GatewaySplit]) -> f64 {
+    let (weight, total) = (f64::from(split.weight), all.iter().map(|it| f64::from(it.weight)));
+    let total: f64 = total.sum();
     if weight == 0.0 { 0.0 } else { (weight / total * 1e4).round().max(1.0) / 100.0 }
 }

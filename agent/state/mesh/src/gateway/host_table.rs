@@ -119,7 +119,7 @@ impl HostTable {
 
 /// Puts exact paths first. Then prefers a longer path, a method, more headers and more query
 /// parameters, in this order. Equal routes keep their order.
-pub(super) fn sort_by_precedence(routes: &mut [impl Borrow<v1::GatewayRoute>]) {
+pub(crate) fn sort_by_precedence(routes: &mut [impl Borrow<v1::GatewayRoute>]) {
     let any_request = v1::HttpMatch::default();
     routes.sort_by_cached_key(|route| {
         let conditions = route.borrow().r#match.as_ref().unwrap_or(&any_request);

@@ -64,6 +64,30 @@ pub(crate) fn compile(state: &State, topics: &mut WatchSet, gateway: &PodGateway
     compiler.finish(&record.clients)
 }
 
+/// Returns one route for each match. `name_of` returns a backend's name in metrics, by its ID.
+pub(crate) fn expand_rules(
+    route: &RouteRecord,
+    name_of: impl Fn(&str) -> Option<String>,
+) -> Vec<v1::GatewayRoute> {
+    let mut expanded = Vec::with_capacity(route.rules.len());
+    for rule in &route.rules {
+        let mut actions = rule.actions.0.clone();
+        actions.matches_whole_segments = true;
+        for split in &mut actions.splits {
+            split.service = name_of(&split.backend).unwrap_or_default();
+        }
+        let with_match = |conditions: &v1::HttpMatch| v1::GatewayRoute {
+            r#match: Some(conditions.clone()),
+            ..actions.clone()
+        };
+        expanded.extend(rule.matches.iter().map(|it| with_match(&it.0)));
+        if rule.matches.is_empty() {
+            expanded.push(actions);
+        }
+    }
+    expanded
+}
+
 struct Compiler<'a> {
     state: &'a State,
     topics: &'a mut WatchSet,
@@ -154,25 +178,7 @@ impl<'a> Compiler<'a> {
             let resolve = || backends::resolve(self.state, self.topics, self.gateway, reference);
             backends.entry(reference.id()).or_insert_with(resolve);
         }
-        let mut expanded = Vec::with_capacity(route.rules.len());
-        for rule in &route.rules {
-            let mut actions = rule.actions.0.clone();
-            actions.matches_whole_segments = true;
-            for split in &mut actions.splits {
-                if let Some(backend) = backends.get(&split.backend) {
-                    split.service.clone_from(&backend.service);
-                }
-            }
-            let with_match = |conditions: &v1::HttpMatch| v1::GatewayRoute {
-                r#match: Some(conditions.clone()),
-                ..actions.clone()
-            };
-            expanded.extend(rule.matches.iter().map(|it| with_match(&it.0)));
-            if rule.matches.is_empty() {
-                expanded.push(actions);
-            }
-        }
-        expanded
+        expand_rules(route, |id| Some(backends.get(id)?.service.clone()))
     }
 
     fn finish(self, clients: &ClientsRecord) -> GatewayRoutes {

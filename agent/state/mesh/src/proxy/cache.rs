@@ -12,7 +12,11 @@ use std::{
 
 use lictor_api::{
     ServiceName,
-    types::{config_entry::ConfigEntry, prepared_query::PreparedQuery},
+    types::{
+        config_entry::ConfigEntry,
+        gateway_api::{BackendReference, Record},
+        prepared_query::PreparedQuery,
+    },
     upstream::MeshGatewayMode,
 };
 use lictor_core::{
@@ -24,7 +28,7 @@ use lictor_core::{
 };
 
 use super::{
-    config::{Endpoint, ResolvedUpstream, ServicePort},
+    config::{AttachedRouteList, Endpoint, ResolvedUpstream, ServicePort},
     endpoints::Candidates,
     memo::{Identity, Memo},
     service_route::CallerLocation,
@@ -44,6 +48,9 @@ pub struct CompileCache {
     pub(super) targets: Memo<TargetKey, TargetInputs, SharedCandidates>,
     pub(super) upstreams: Memo<UpstreamKey, UpstreamInputs, Arc<ResolvedUpstream>>,
     pub(super) service_ports: Memo<ServicePortsKey, UpstreamInputs, Arc<[ResolvedPort]>>,
+    /// By Service, port and the namespace of the routes.
+    pub(super) attached_routes:
+        Memo<(RouteKey, u16, String), Vec<Identity<Record>>, AttachedRouteList>,
     /// By source service and HTTP support.
     pub(super) scopes: Memo<(String, bool), ScopeInputs, Option<Arc<Scope>>>,
     /// By upstream ID. The input is the hash of the routes.
@@ -60,6 +67,7 @@ impl CompileCache {
             targets: Memo::with_capacity(64 * MIB),
             upstreams: Memo::with_capacity(64 * MIB),
             service_ports: Memo::with_capacity(64 * MIB),
+            attached_routes: Memo::with_capacity(64 * MIB),
             scopes: Memo::with_capacity(16 * MIB),
             encoded_routes: Memo::with_capacity(16 * MIB),
         }
@@ -71,6 +79,7 @@ impl CompileCache {
         self.targets.evict_unused();
         self.upstreams.evict_unused();
         self.service_ports.evict_unused();
+        self.attached_routes.evict_unused();
         self.scopes.evict_unused();
         self.encoded_routes.evict_unused();
     }
@@ -182,6 +191,7 @@ pub(super) enum UpstreamKey {
     PreparedQuery { id: String, chain: ChainKey, viewer: Option<RestrictedViewer> },
     PodAddresses { service: Folded<ServiceName>, viewer: Option<RestrictedViewer> },
     MeshGatewayBackend(TargetKey),
+    RouteBackend { ports: Box<ServicePortsKey>, backend: BackendReference, prefers_ipv6: bool },
 }
 
 #[derive(Default, PartialEq)]

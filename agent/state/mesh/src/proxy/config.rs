@@ -5,6 +5,7 @@
 
 use std::{
     collections::BTreeMap,
+    hash::{Hash, Hasher},
     iter,
     net::{IpAddr, SocketAddr},
     sync::{Arc, OnceLock},
@@ -53,6 +54,13 @@ pub struct Upstream {
 }
 
 impl Upstream {
+    pub fn attached_routes(&self) -> Option<&AttachedRouteList> {
+        match &self.entrance {
+            Entrance::Redirected(RouteMatch::ServicePort(port)) => port.attached_routes.as_ref(),
+            _ => None,
+        }
+    }
+
     /// Returns the connect timeout of one of the upstream's clusters.
     pub fn connect_timeout(&self, cluster: &Cluster) -> Duration {
         let default = match self.resolved.routes.is_empty() {
@@ -143,7 +151,7 @@ pub enum RouteMatch {
 }
 
 /// One port of a Kubernetes Service, for the addresses of one IP family.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct ServicePort {
     pub addresses: Vec<IpAddr>,
     pub port: u16,
@@ -153,6 +161,30 @@ pub struct ServicePort {
     pub plaintext_endpoints: Vec<SocketAddr>,
     /// Timeout of the session affinity. Zero means no affinity.
     pub affinity_seconds: u32,
+    pub role: v1::service_port::Role,
+    /// If set, these routes replace those of the upstream.
+    pub attached_routes: Option<AttachedRouteList>,
+}
+
+/// The routes that are attached to one port of a Service. Lists with the same hash count as equal.
+#[derive(Debug, Clone)]
+pub struct AttachedRouteList {
+    pub routes: Arc<[v1::GatewayRoute]>,
+    pub(crate) hash: u64,
+}
+
+impl PartialEq for AttachedRouteList {
+    fn eq(&self, other: &Self) -> bool {
+        self.hash == other.hash
+    }
+}
+
+impl Eq for AttachedRouteList {}
+
+impl Hash for AttachedRouteList {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.hash.hash(hasher);
+    }
 }
 
 /// A set of equivalent endpoints.
@@ -221,7 +253,7 @@ pub struct Endpoint {
     /// The details of the endpoint's pod. Set only in the routes for Kubernetes Services and pod
     /// addresses.
     pub pod: Option<Box<PodEndpoint>>,
-    /// Whether this is a gateway's backend without a sidecar. It has no `spiffe_id`.
+    /// Whether this is a route's backend without a sidecar. It has no `spiffe_id`.
     pub is_plaintext: bool,
     /// Set if the address belongs to a terminating gateway or a mesh gateway.
     pub gateway: Option<Box<GatewayHop>>,

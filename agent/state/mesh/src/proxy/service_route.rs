@@ -26,7 +26,7 @@ use super::{
 
 /// The cluster, node and zone of a calling pod. The default is near no endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct CallerLocation {
+pub(crate) struct CallerLocation {
     pub(super) cluster: String,
     node: String,
     zone: String,
@@ -34,14 +34,14 @@ pub(super) struct CallerLocation {
 
 /// The caller of a Service, and the endpoints that it may use.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct RouteOptions<'a> {
-    pub(super) caller: &'a CallerLocation,
-    pub(super) trust_domain: &'a str,
-    pub(super) datacenter: &'a str,
+pub(crate) struct RouteOptions<'a> {
+    pub(crate) caller: &'a CallerLocation,
+    pub(crate) trust_domain: &'a str,
+    pub(crate) datacenter: &'a str,
     /// Lowercase names of the services that the caller may reach.
-    pub(super) allowed: &'a BTreeSet<&'a str>,
+    pub(crate) allowed: &'a BTreeSet<&'a str>,
     /// Whether the caller may use endpoints without a sidecar.
-    pub(super) allows_plaintext: bool,
+    pub(crate) allows_plaintext: bool,
 }
 
 /// The route of a transparent proxy for some addresses of one Service port.
@@ -52,10 +52,10 @@ pub(super) struct AddressedPort<'a> {
 }
 
 /// The endpoints of one IP family behind one port of a Service.
-pub(super) struct PortRoute<'a> {
+pub(crate) struct PortRoute<'a> {
     /// Whether all traffic goes to the default port of a pod with a sidecar. This is also true for
     /// a Service without endpoints.
-    pub(super) leads_to_default_port: bool,
+    pub(crate) leads_to_default_port: bool,
     /// The ready and terminating endpoints that the caller may connect to.
     backends: Vec<Backend<'a>>,
     is_node_local: bool,
@@ -95,7 +95,7 @@ impl CallerLocation {
 }
 
 impl<'a> PortRoute<'a> {
-    pub(super) fn new(
+    fn new(
         service: &'a ServiceRoute,
         port: &NamedPort,
         is_ipv6: bool,
@@ -111,12 +111,33 @@ impl<'a> PortRoute<'a> {
         Self { leads_to_default_port, backends, is_node_local: false, options }
     }
 
-    pub(super) fn backend_count(&self) -> usize {
+    /// Returns the port `number` of a route's backend. A dual-stack Service lists each pod twice, so
+    /// the other IP family is used only if the preferred one has no endpoint.
+    pub(crate) fn of_backend(
+        service: &'a ServiceRoute,
+        number: u16,
+        prefers_ipv6: bool,
+        options: RouteOptions<'a>,
+    ) -> Option<Self> {
+        let port = service.ports.iter().find(|port| port.port == number)?;
+        let preferred = Self::new(service, port, prefers_ipv6, options);
+        Some(match preferred.backend_count() {
+            0 => Self::new(service, port, !prefers_ipv6, options),
+            _ => preferred,
+        })
+    }
+
+    /// Applies the Service's `internalTrafficPolicy`, as for a call to its ClusterIP.
+    pub(super) fn at_cluster_ip(self, service: &ServiceRoute) -> Self {
+        Self { is_node_local: service.is_node_local, ..self }
+    }
+
+    pub(crate) fn backend_count(&self) -> usize {
         self.backends.len()
     }
 
     /// Returns the proxy and the target port of each backend with a sidecar.
-    pub(super) fn mesh_backends(&self) -> impl Iterator<Item = (&'a EndpointProxy, u16)> {
+    pub(crate) fn mesh_backends(&self) -> impl Iterator<Item = (&'a EndpointProxy, u16)> {
         self.backends.iter().filter_map(|backend| Some((proxy_for_backend(backend)?, backend.1)))
     }
 
@@ -166,7 +187,37 @@ impl<'a> PortRoute<'a> {
         candidates
     }
 
-    pub(super) fn select_plaintext_endpoints(&self) -> Vec<SocketAddr> {
+    /// Like [`Self::find_candidates`], but includes the endpoints without a sidecar. They belong to
+    /// no subset.
+    pub(super) fn find_backend_candidates<'i, I: Iterator<Item = Instance<'i>>>(
+        &self,
+        target: &TargetSelector<'_>,
+        instances: impl FnOnce() -> I,
+    ) -> Candidates {
+        let mut candidates = self.find_candidates(target, instances);
+        if !target.subset.is_selective() {
+            candidates.tiers[target.tier(|| None)].extend(self.plaintext_endpoints());
+        }
+        candidates
+    }
+
+    /// Returns the endpoints with and without a sidecar.
+    pub(super) fn all_endpoints(&self) -> Vec<Endpoint> {
+        let pods = self.select_pods(|_| true).pods.into_iter().map(|(_, endpoint)| endpoint);
+        pods.chain(self.plaintext_endpoints()).collect()
+    }
+
+    fn plaintext_endpoints(&self) -> impl Iterator<Item = Endpoint> + use<> {
+        self.select_plaintext_endpoints().into_iter().map(|address| Endpoint {
+            address: address.ip().to_string(),
+            port: address.port(),
+            weight: 1,
+            is_plaintext: true,
+            ..Endpoint::default()
+        })
+    }
+
+    fn select_plaintext_endpoints(&self) -> Vec<SocketAddr> {
         let is_plaintext = |backend: &Backend<'_>| backend.0.proxies.is_empty();
         if !self.has_plaintext_backend() {
             return Vec::new();
@@ -179,7 +230,7 @@ impl<'a> PortRoute<'a> {
     }
 }
 
-pub(super) fn index_by_address<'i>(
+pub(crate) fn index_by_address<'i>(
     instances: impl Iterator<Item = Instance<'i>>,
 ) -> BTreeMap<(IpAddr, u16), Instance<'i>> {
     let with_key = |it: Instance<'i>| Some(((it.address().parse().ok()?, it.service.port), it));
@@ -214,6 +265,7 @@ pub(super) fn compile_port_routes<'a>(
                     is_cluster_ip,
                     plaintext_endpoints: route.select_plaintext_endpoints(),
                     affinity_seconds: service.affinity_seconds,
+                    ..ServicePort::default()
                 },
                 port: route,
             });

@@ -1,6 +1,7 @@
 //! Lists the proxy tests by topic, and imports the names that they share.
 
 mod api_gateways;
+mod attached_routes;
 mod chain_updates;
 mod datacenters;
 mod deltas;

@@ -6,6 +6,7 @@
 //! listener shares its data with the state instead of copying it. It builds a route only when the
 //! data for that route has changed.
 
+mod attached;
 mod changes;
 mod kubernetes;
 mod scope;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 
 use lictor_api::{
     ServiceName,
-    contract::REDIRECTED_PORT,
+    contract::{META_K8S_NAMESPACE, REDIRECTED_PORT},
     names,
     namespace::patterns_matching,
     types::{
@@ -28,7 +29,7 @@ use lictor_api::{
 use lictor_core::{
     feature_level::SERVICE_ROUTES_LEVEL,
     state::{
-        ConfigEntries, Folded, Instance, ServiceRoutes, State, Topic, WatchSet,
+        AttachedRoutes, ConfigEntries, Folded, Instance, ServiceRoutes, State, Topic, WatchSet,
         config_entry::is_dialed_directly,
     },
 };
@@ -74,6 +75,10 @@ pub struct TransparentListener {
     /// Services of its cluster.
     location: Option<CallerLocation>,
     service_routes: ServiceRoutes,
+    /// The Kubernetes namespace of the proxy's pod.
+    namespace: String,
+    /// Empty unless the proxy's version applies these routes.
+    attached_routes: AttachedRoutes,
 }
 
 impl Redirection {
@@ -127,6 +132,12 @@ impl TransparentListener {
             options.supports_target_ports && state.cluster.feature_level >= SERVICE_ROUTES_LEVEL;
         // Service routes are not filtered by ACLs, so only a pod's own credential receives them.
         let gets_service_routes = supports_target_ports && options.viewer.is_none();
+        let location = CallerLocation::from_pod_proxy(registered).filter(|_| gets_service_routes);
+        let mut attached_routes = AttachedRoutes::default();
+        if let Some(location) = location.as_ref().filter(|_| options.supports_attached_routes) {
+            topics.add(AttachedRoutes::open_routes_topic(&location.cluster));
+            attached_routes.clone_from(state.gateway_records.attached());
+        }
         Self {
             mesh_destinations_only: redirection.mesh_destinations_only,
             service,
@@ -135,8 +146,10 @@ impl TransparentListener {
             view,
             supports_target_ports,
             supports_http_target_ports: options.supports_http_target_ports,
-            location: CallerLocation::from_pod_proxy(registered).filter(|_| gets_service_routes),
+            location,
             service_routes: state.service_routes.clone(),
+            namespace: registered.meta.get(META_K8S_NAMESPACE).cloned().unwrap_or_default(),
+            attached_routes,
         }
     }
 

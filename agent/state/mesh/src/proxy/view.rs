@@ -234,8 +234,7 @@ impl MeshView {
         chain: Option<&Arc<SharedChain>>,
         resolve: impl FnOnce() -> Vec<ResolvedPort>,
     ) -> Arc<[ResolvedPort]> {
-        let inputs = chain.map_or_else(|| self.inputs([], &[]), |chain| self.chain_inputs(chain));
-        let inputs = UpstreamInputs { kubernetes_service: Some(Identity::of(stored)), ..inputs };
+        let inputs = self.service_inputs(stored, chain);
         let input_bytes = inputs.endpoints_indexes.len() * INPUT_BYTES;
         self.cache.service_ports.get(key.clone(), inputs, || {
             let ports = resolve();
@@ -307,7 +306,16 @@ impl MeshView {
         self.locality.as_ref().filter(|_| chain.uses_locality).cloned()
     }
 
-    fn resolve_once(
+    pub(super) fn service_inputs(
+        &self,
+        stored: &Arc<StoredRoute>,
+        chain: Option<&Arc<SharedChain>>,
+    ) -> UpstreamInputs {
+        let inputs = chain.map_or_else(|| self.inputs([], &[]), |chain| self.chain_inputs(chain));
+        UpstreamInputs { kubernetes_service: Some(Identity::of(stored)), ..inputs }
+    }
+
+    pub(super) fn resolve_once(
         &self,
         key: UpstreamKey,
         inputs: UpstreamInputs,

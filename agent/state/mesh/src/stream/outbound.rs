@@ -75,6 +75,7 @@ fn service_port_message(port: &ServicePort) -> v1::ServicePort {
         is_cluster_ip: port.is_cluster_ip,
         plaintext_endpoints: to_strings(&port.plaintext_endpoints),
         affinity_seconds: port.affinity_seconds,
+        role: port.role.into(),
     }
 }
 

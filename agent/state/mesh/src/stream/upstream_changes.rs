@@ -30,8 +30,9 @@ pub(super) struct SentUpstreams(Vec<(String, SentUpstream)>);
 
 #[derive(Debug, PartialEq)]
 struct SentUpstream {
-    /// The hash of the name and the entrance.
+    /// The hash of the name and the entrance, which includes the attached routes.
     identity: u64,
+    has_attached_routes: bool,
     /// The hash of the settings that all clusters have.
     settings: u64,
     resolved: Arc<UpstreamHashes>,
@@ -63,6 +64,9 @@ impl SentUpstreams {
         }
         for (id, old) in before {
             update.add_removals(&id, &old.resolved, &UpstreamHashes::default());
+            if old.has_attached_routes {
+                update.response.removed_virtual_hosts.push(id.clone());
+            }
             update.response.removed_upstreams.push(id);
         }
     }
@@ -73,6 +77,7 @@ impl SentUpstream {
         let Upstream { entrance, service, settings, resolved } = upstream;
         Self {
             identity: cache.hash((entrance, service)),
+            has_attached_routes: upstream.attached_routes().is_some(),
             // The default connect timeout depends on the protocol.
             settings: cache.hash((settings, resolved.routes.is_empty())),
             resolved: resolved.hashes.get_or_init(|| Arc::new(hash_parts(resolved, cache))).clone(),
@@ -108,8 +113,20 @@ impl Update<'_> {
                 self.add_cluster(CLUSTERS_FIELD, &message, cluster);
             }
         }
+        if old.is_none_or(|old| old.identity != new.identity) {
+            self.add_attached_routes(id, upstream, old);
+        }
         if let Some(old) = old {
             self.add_removals(id, &old.resolved, &new.resolved);
+        }
+    }
+
+    fn add_attached_routes(&mut self, id: &str, upstream: &Upstream, old: Option<&SentUpstream>) {
+        if let Some(list) = upstream.attached_routes() {
+            let (id, routes) = (id.to_owned(), list.routes.to_vec());
+            self.response.virtual_hosts.push(v1::VirtualHost { id, routes, ..<_>::default() });
+        } else if old.is_some_and(|old| old.has_attached_routes) {
+            self.response.removed_virtual_hosts.push(id.to_owned());
         }
     }
 

@@ -21,7 +21,9 @@ use super::{
     unknown_parents::unknown_parents,
     warnings::unapplied_settings,
 };
-use crate::{inspection::Inspection, security::stored};
+use crate::{
+    attached_routes::report::overridden_entries, inspection::Inspection, security::stored,
+};
 
 /// Returns the warning for a write of `entry` that has passed validation, as one line of printable
 /// ASCII. It covers unapplied settings and likely mistakes. The state may or may not include the
@@ -61,6 +63,10 @@ pub fn write_warning(inspection: Inspection<'_>, entry: &ConfigEntry) -> Option<
         let inspection = Inspection { state: &state, ..inspection };
         mistakes.extend(stored::write_warnings(inspection, entry));
         mistakes.extend(empty_subsets(inspection, entry));
+        let overridden = overridden_entries(inspection).into_iter();
+        let overridden = overridden
+            .filter(|it| it.kind == entry.kind() && it.name.eq_ignore_ascii_case(entry.name()));
+        mistakes.extend(overridden.map(|it| it.warning));
     }
     if matches!(entry.kind(), API_GATEWAY | HTTP_ROUTE | INGRESS_GATEWAY | TCP_ROUTE) {
         let state = &state_with_entry(inspection.state, entry);

@@ -62,6 +62,7 @@ fn healthy_facts() -> DoctorFacts {
         traffic: Ok(Some(Visible::default())),
         empty_targets: Ok(Some(Visible::default())),
         gateways: Ok(Some(Visible::default())),
+        attached_routes: Ok(None),
         links: crate::doctor::links::LinkReports::default(),
         degraded: Ok(Some(Visible::default())),
         envoy_problems: Ok(Some(Visible::default())),

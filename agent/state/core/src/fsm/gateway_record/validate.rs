@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use lictor_api::{
     limits::{LimitExceeded, MAX_NAME_BYTES, check_name},
     types::gateway_api::{
-        GatewayRecord, MAX_GATEWAY_BYTES, MAX_RECORD_BYTES, ObjectName, Record, RecordChanges,
-        RecordKind, RecordUpdate, RouteRecord,
+        GatewayRecord, MAX_GATEWAY_BYTES, MAX_NAMESPACE_ROUTE_BYTES, MAX_RECORD_BYTES, ObjectName,
+        Record, RecordChanges, RecordKind, RecordUpdate, RouteRecord,
     },
 };
 
@@ -113,6 +113,12 @@ fn check_route(route: &RouteRecord) -> Result<(), InvalidRecord> {
         check_object_name(["Service.Namespace", "Service.Name"], &backend.service)?;
         check_port("backend", &backend.service.name, backend.port)?;
     }
+    check_count("Services", route.services.len(), MAX_ATTACHMENTS)?;
+    for parent in &route.services {
+        check_object_name(["Services.Namespace", "Services.Name"], &parent.service)?;
+        check_port("parent", &parent.service.name, parent.port)?;
+    }
+    check_size("the route in a sidecar", route.bytes_in_sidecar(), MAX_NAMESPACE_ROUTE_BYTES)?;
     // A small record can expand to gigabytes, because each host and match gets a copy of the rules.
     let gateways: BTreeSet<_> = route.attachments.iter().map(|it| &it.gateway).collect();
     check_count("the list of gateways", gateways.len(), MAX_GATEWAYS_PER_ROUTE)?;

@@ -121,6 +121,11 @@ pub(super) fn all_commands() -> Vec<Command> {
         json!({"Cluster": "east", "Updated": [{
             "Key": {"Kind": "Gateway", "Name": {"Namespace": "shop", "Name": "edge"}},
             "Digest": "1", "Record": {"Gateway": {"Clients": clients}},
+        }, {
+            "Key": {"Kind": "HTTPRoute", "Name": {"Namespace": "shop", "Name": "canary"}},
+            "Digest": "1", "Record": {"Route": {
+                "Services": [{"Service": {"Namespace": "shop", "Name": "api"}, "Port": 80}],
+            }},
         }]}),
     )));
     script.commands.push(Command::Restore(RestoreCommand::RecordConsulOrigin));

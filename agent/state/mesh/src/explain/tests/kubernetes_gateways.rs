@@ -68,6 +68,7 @@ fn route(name: &str, host: &str, prefix: &str, service: &str) -> RecordUpdate {
         hostnames: Vec::from_iter((!is_tcp).then(|| host.to_owned())),
     };
     let record = RouteRecord {
+        services: Vec::new(),
         created: 0,
         attachments: vec![attachment],
         rules: vec![RouteRule { matches: Vec::from_iter(matches), actions: Encoded(actions) }],

@@ -1,6 +1,9 @@
 //! Finds the mesh services behind a Kubernetes Service that a gateway's route refers to.
 
-use lictor_api::types::gateway_api::{BackendReference, ObjectName, PodGateway};
+use lictor_api::types::{
+    gateway::service_host,
+    gateway_api::{BackendReference, PodGateway},
+};
 use lictor_core::state::{
     State, Topic, WatchSet,
     service_route::{RouteKey, StoredRoute},
@@ -22,14 +25,8 @@ pub(super) fn resolve(
     let stored = state.service_routes.get(&key);
     let mesh_services = stored.map(|it| find_mesh_services(state, topics, it)).unwrap_or_default();
     let preferred = stored.map(|stored| &stored.route.mesh_service);
-    let service = match preferred.filter(|it| mesh_services.contains(it)).or(mesh_services.first())
-    {
-        Some(service) => service.clone(),
-        None => {
-            let ObjectName { namespace, name } = &key.name;
-            format!("{name}.{namespace}.svc")
-        }
-    };
+    let service = preferred.filter(|it| mesh_services.contains(it)).or(mesh_services.first());
+    let service = service.cloned().unwrap_or_else(|| service_host(&key.name));
     let (port, protocol) = (reference.port, reference.protocol);
     let kubernetes = Some(ServiceBackend { key, port, protocol, mesh_services });
     Backend { service, kubernetes, ..Backend::default() }

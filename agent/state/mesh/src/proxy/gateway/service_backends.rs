@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, net::Ipv6Addr};
 
 use lictor_api::{
     namespace::patterns_matching,
-    types::{catalog::NodeService, claim::MACHINES, kubernetes::ServiceRoute},
+    types::{catalog::NodeService, claim::MACHINES},
 };
 use lictor_core::state::{State, Topic, WatchSet};
 use prost::Message as _;
@@ -16,7 +16,7 @@ use crate::{
     gateway::{RefusedTargets, ServiceBackend},
     intention,
     proxy::{
-        config::{Endpoint, ResolvedUpstream},
+        config::ResolvedUpstream,
         endpoints::TargetSelector,
         failover::MAX_ENDPOINTS,
         outbound::MAX_ROUTE_BYTES,
@@ -73,7 +73,9 @@ impl<'a> ServiceBackendCompiler<'a> {
             allowed: &allowed,
             allows_plaintext: self.may_send_to_all(topics, &allowed),
         };
-        let port = self.find_port(route, backend.port, options)?;
+        let is_ipv6 = self.gateway.address.parse::<Ipv6Addr>().is_ok();
+        let port = PortRoute::of_backend(route, backend.port, is_ipv6, options)
+            .ok_or_else(|| format!("the Service has no TCP port {}", backend.port))?;
         let own_route = route_to_service(service, backend.protocol.as_str());
         let resolved = if allowed.len() == 1 {
             let shared = self.view.chain(service, chain_options);
@@ -89,9 +91,7 @@ impl<'a> ServiceBackendCompiler<'a> {
             let chain = confined.as_ref().unwrap_or(&shared.chain);
             self.resolve_chain(chain, &port, service, &route.namespace, refused)
         } else {
-            let pods = port.select_pods(|_| true).pods.into_iter().map(|(_, endpoint)| endpoint);
-            let endpoints = pods.chain(plaintext_endpoints(&port)).collect();
-            ResolvedUpstream::from_endpoints(endpoints, own_route)
+            ResolvedUpstream::from_endpoints(port.all_endpoints(), own_route)
         };
         self.endpoints += resolved.endpoint_count();
         self.route_bytes += resolved.routes.iter().map(|it| it.encoded_len()).sum::<usize>();
@@ -117,23 +117,6 @@ impl<'a> ServiceBackendCompiler<'a> {
         services.iter().all(|it| intention::may_send(entries, source, it, self.default_allow))
     }
 
-    /// A dual-stack Service lists each pod twice. The family of the gateway's address is preferred.
-    fn find_port<'r>(
-        &self,
-        route: &'r ServiceRoute,
-        number: u16,
-        options: RouteOptions<'r>,
-    ) -> Result<PortRoute<'r>, String> {
-        let port = route.ports.iter().find(|port| port.port == number);
-        let port = port.ok_or_else(|| format!("the Service has no TCP port {number}"))?;
-        let is_ipv6 = self.gateway.address.parse::<Ipv6Addr>().is_ok();
-        let preferred = PortRoute::new(route, port, is_ipv6, options);
-        Ok(match preferred.backend_count() {
-            0 => PortRoute::new(route, port, !is_ipv6, options),
-            _ => preferred,
-        })
-    }
-
     /// Kubernetes selects the pods of `service`. The other targets come from the catalog.
     fn resolve_chain(
         &self,
@@ -152,11 +135,7 @@ impl<'a> ServiceBackendCompiler<'a> {
                 }
                 return self.view.find_candidates(target);
             }
-            let mut candidates = port.find_candidates(target, instances);
-            if !target.subset.is_selective() {
-                candidates.tiers[target.tier(|| None)].extend(plaintext_endpoints(port));
-            }
-            Ok(candidates.share())
+            Ok(port.find_backend_candidates(target, instances).share())
         };
         self.view.resolve_with(chain, &find_candidates)
     }
@@ -172,14 +151,4 @@ impl<'a> ServiceBackendCompiler<'a> {
             _ => Ok(()),
         }
     }
-}
-
-fn plaintext_endpoints(port: &PortRoute<'_>) -> impl Iterator<Item = Endpoint> + use<> {
-    port.select_plaintext_endpoints().into_iter().map(|address| Endpoint {
-        address: address.ip().to_string(),
-        port: address.port(),
-        weight: 1,
-        is_plaintext: true,
-        ..Endpoint::default()
-    })
 }

@@ -27,6 +27,7 @@ pub(super) const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_namespace_wildcards: true,
     supports_sni: true,
     supports_address_guard: true,
+    supports_attached_routes: true,
     key_directories: &[],
     node: None,
     viewer: None,

@@ -82,6 +82,7 @@ fn route(name: &str, listener: &str, hostnames: &[&str], prefix: &str) -> RouteR
         }],
         rules: vec![RouteRule { matches: Vec::from_iter(conditions), actions: Encoded(actions) }],
         backends: vec![backend],
+        services: Vec::new(),
     }
 }
 

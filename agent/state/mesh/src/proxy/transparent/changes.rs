@@ -41,6 +41,7 @@ impl TransparentListener {
             }
             for key in &candidates.kubernetes_services {
                 listener.add_kubernetes_service_routes(key, &mut routes);
+                listener.add_attached_routes(key, &mut routes);
             }
             routes
         })
@@ -94,6 +95,9 @@ impl TransparentListener {
                 }
             }
         }
+        let parents =
+            self.attached_routes.changed_parents(&before.attached_routes, &kubernetes_services);
+        kubernetes_services.extend(parents);
         ServicesToCompare { services, kubernetes_services }
     }
 
@@ -119,6 +123,7 @@ impl TransparentListener {
             && self.default_allow == other.default_allow
             && self.mesh_destinations_only == other.mesh_destinations_only
             && self.location == other.location
+            && self.namespace == other.namespace
             && self.supports_target_ports == other.supports_target_ports
             && self.supports_http_target_ports == other.supports_http_target_ports
     }

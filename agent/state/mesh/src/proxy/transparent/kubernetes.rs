@@ -26,7 +26,8 @@ use crate::{
         config::{PodEndpoint, ResolvedUpstream, RouteMatch, Upstreams},
         endpoints::TargetSelector,
         service_route::{
-            AddressedPort, PortRoute, RouteOptions, compile_port_routes, index_by_address,
+            AddressedPort, CallerLocation, PortRoute, RouteOptions, compile_port_routes,
+            index_by_address,
         },
     },
 };
@@ -41,23 +42,10 @@ impl TransparentListener {
         let Some(first) = allowed.first() else { return };
         // Logs, metrics and limits use the name of a mesh service. Prefer the Service's own name.
         let name = allowed.get(&*names::fold(&stored.route.mesh_service)).unwrap_or(first);
-        let key = ServicePortsKey {
-            service: key.clone(),
-            chain: chain.as_ref().map(|chain| chain.key.clone()),
-            allowed: allowed.iter().map(|&name| name.to_owned()).collect(),
-            location: location.relevant_to(&stored.route),
-            locality: chain.as_ref().and_then(|chain| self.view.locality_for(chain)),
-            allows_plaintext: !self.mesh_destinations_only,
-            supports_http_target_ports: self.supports_http_target_ports,
-        };
+        let key =
+            self.ports_key(key, location.relevant_to(&stored.route), &allowed, chain.as_deref());
         let ports = self.view.resolve_service_ports(&key, stored, chain.as_ref(), || {
-            let options = RouteOptions {
-                caller: &key.location,
-                trust_domain: &self.view.trust_domain,
-                datacenter: &self.view.datacenter,
-                allowed: &allowed,
-                allows_plaintext: key.allows_plaintext,
-            };
+            let options = self.route_options(&key.location, &allowed);
             let resolve = |AddressedPort { id, matches, port }: AddressedPort<'_>| {
                 let resolved = match &chain {
                     Some(chain) => self.resolve_with_chain(&port, chain),
@@ -74,9 +62,41 @@ impl TransparentListener {
         }
     }
 
+    pub(super) fn ports_key(
+        &self,
+        service: &RouteKey,
+        location: CallerLocation,
+        allowed: &BTreeSet<&str>,
+        chain: Option<&SharedChain>,
+    ) -> ServicePortsKey {
+        ServicePortsKey {
+            service: service.clone(),
+            chain: chain.map(|chain| chain.key.clone()),
+            allowed: allowed.iter().map(|&name| name.to_owned()).collect(),
+            location,
+            locality: chain.and_then(|chain| self.view.locality_for(chain)),
+            allows_plaintext: !self.mesh_destinations_only,
+            supports_http_target_ports: self.supports_http_target_ports,
+        }
+    }
+
+    pub(super) fn route_options<'a>(
+        &'a self,
+        caller: &'a CallerLocation,
+        allowed: &'a BTreeSet<&'a str>,
+    ) -> RouteOptions<'a> {
+        RouteOptions {
+            caller,
+            trust_domain: &self.view.trust_domain,
+            datacenter: &self.view.datacenter,
+            allowed,
+            allows_plaintext: !self.mesh_destinations_only,
+        }
+    }
+
     /// Returns the mesh services of a Service whose pods the proxy may use. Also returns the
     /// discovery chain if the Service has only one mesh service.
-    fn find_reachable_services<'s>(
+    pub(super) fn find_reachable_services<'s>(
         &self,
         stored: &'s StoredRoute,
     ) -> Option<(BTreeSet<&'s str>, Option<Arc<SharedChain>>)> {

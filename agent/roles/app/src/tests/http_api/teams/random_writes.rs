@@ -36,6 +36,7 @@ const OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_namespace_wildcards: true,
     supports_sni: true,
     supports_address_guard: true,
+    supports_attached_routes: true,
     key_directories: &[],
     node: None,
     viewer: None,

@@ -1,0 +1,98 @@
+//! Arranges the HTTPRoutes and GRPCRoutes that are attached to a Kubernetes Service.
+//!
+//! On a port with such routes, requests skip the routers and splitters of the Service and of its
+//! backends. The resolvers of the backends still apply.
+
+mod backend;
+pub mod report;
+
+use std::collections::BTreeMap;
+
+use lictor_api::{
+    mesh::v1,
+    names::fold,
+    types::{
+        gateway::service_host,
+        gateway_api::{BackendReference, ServiceParent},
+    },
+};
+use lictor_core::state::{
+    AttachedRoutes, Folded,
+    attached_route::AttachedRecord,
+    service_route::{RouteKey, StoredRoute},
+};
+
+pub(crate) use self::backend::resolve_targets;
+use crate::gateway::{kubernetes::expand_rules, sort_by_precedence};
+
+/// The routes of one port for one caller, oldest first. All of them are in one namespace.
+#[derive(Default)]
+pub(crate) struct PortRoutes<'a>(pub(crate) Vec<AttachedRecord<'a>>);
+
+/// Returns the routes of each port of `parent` for the pods in `namespace`. The routes in that
+/// namespace replace those in the Service's.
+pub(crate) fn routes_by_port<'a>(
+    table: &'a AttachedRoutes,
+    parent: &'a RouteKey,
+    namespace: &'a str,
+) -> BTreeMap<u16, PortRoutes<'a>> {
+    let in_namespace = |namespace| {
+        let mut ports = BTreeMap::<u16, PortRoutes<'_>>::new();
+        let mut routes = Vec::from_iter(table.in_namespace(parent, namespace));
+        routes.sort_by_key(|it| (it.route.created, &it.key.name));
+        for attached in routes {
+            for own in attached.route.services.iter().filter(|it| it.service == parent.name) {
+                ports.entry(own.port).or_default().0.push(attached);
+            }
+        }
+        ports
+    };
+    let mut ports = in_namespace(&parent.name.namespace);
+    if namespace != parent.name.namespace {
+        ports.extend(in_namespace(namespace));
+    }
+    ports
+}
+
+impl<'a> PortRoutes<'a> {
+    pub(crate) fn backends(&self) -> impl Iterator<Item = &'a BackendReference> {
+        self.0.iter().flat_map(|it| &it.route.backends)
+    }
+
+    /// Returns one route for each match, in matching order. Splits refer to [`backend_id`].
+    pub(crate) fn expand(&self, parent: &RouteKey) -> Vec<v1::GatewayRoute> {
+        let backends = BTreeMap::from_iter(self.backends().map(|it| (it.id(), it)));
+        let name_of = |id: &str| Some(service_host(&backends.get(id)?.service));
+        let mut routes =
+            Vec::from_iter(self.0.iter().flat_map(|it| expand_rules(it.route, name_of)));
+        for split in routes.iter_mut().flat_map(|route| &mut route.splits) {
+            let backend = backends.get(&split.backend);
+            split.backend = backend.map(|it| backend_id(parent, it)).unwrap_or_default();
+        }
+        sort_by_precedence(&mut routes);
+        routes
+    }
+}
+
+/// Returns the ID of a backend's upstream. Each parent has its own copy, so that a stream compares
+/// the upstreams of one Service at a time.
+pub(crate) fn backend_id(parent: &RouteKey, backend: &BackendReference) -> String {
+    format!("{}/{}>{}", parent.name.namespace, parent.name.name, backend.id())
+}
+
+pub(crate) fn backend_port(backend: &BackendReference) -> ServiceParent {
+    ServiceParent { service: backend.service.clone(), port: backend.port }
+}
+
+/// Returns 0 for a route without a redirect.
+pub(crate) fn redirect_status(route: &v1::GatewayRoute) -> u32 {
+    route.redirect.as_ref().map_or(0, |it| if it.status == 0 { 302 } else { it.status })
+}
+
+/// Returns the name of a Service in logs and metrics: that of a mesh service, if it has one.
+pub(crate) fn service_name(stored: &StoredRoute) -> String {
+    let own = fold(&stored.route.mesh_service);
+    let mut names = stored.mesh_services.iter().map(Folded::as_str);
+    let name = names.clone().find(|name| *name == own).or_else(|| names.next());
+    name.map_or_else(|| service_host(&stored.route.route_name()), str::to_owned)
+}
