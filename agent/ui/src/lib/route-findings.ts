@@ -1,9 +1,10 @@
 // The steps of an explanation that follow the routes. They match those of `lictor explain`
-// (agent/commands/cli/src/explain/routing.rs and authorization.rs).
+// (agent/commands/cli/src/explain/routing.rs, attached_routes.rs and authorization.rs).
 
+import { routeTitle, serviceAddress } from './attached-routes';
 import type { Finding } from './findings';
 import { word } from './format';
-import { startCommand } from './gateway-findings';
+import { describeCommand, startCommand } from './gateway-findings';
 import { isMeshGateway } from './gateways';
 import { fold } from './mesh';
 import { describePattern, wildcardNamespace } from './namespace';
@@ -39,13 +40,14 @@ const isDestination = (target: Target | undefined, destination: string) =>
 /** Returns how much of the traffic goes to the instances of the destination name itself. */
 export function destinationShare(routing: RouteExplanation | undefined, destination: string) {
   const splits = routing ? allSplits(routing) : [];
+  if (routing?.Attached && !splits.length) return 'nothing';
   if (splits.every((split) => isDestination(activeTarget(split), destination))) return 'all';
   return splits.some((split) => split.Targets.some((target) => isDestination(target, destination))) ? 'part' : 'nothing';
 }
 
 /** Returns the verdict for a split that fails. The destination is unreachable only if all fail. */
 function failureVerdict(routing: RouteExplanation): Verdict {
-  const fails = (split: Split) => activeTarget(split)?.Healthy === 0 || split.Decision?.Allowed === false;
+  const fails = (split: Split) => !!split.ErrorStatus || activeTarget(split)?.Healthy === 0 || split.Decision?.Allowed === false;
   return !routing.IsTruncated && allSplits(routing).every(fails) ? 'broken' : 'warning';
 }
 
@@ -54,11 +56,15 @@ export function routeFindings(routing: RouteExplanation, call: Call): Finding[] 
   const isHttp = hasHttpRoutes(routing);
   const onFailure = failureVerdict(routing);
   const findings = routing.Routes.flatMap((route) => {
-    const targets = route.Splits.map((split) => targetFinding(split, call, isHttp, onFailure));
+    const targets = route.Splits.map((split) => (split.ErrorStatus ? invalidBackendFinding(routing, split, onFailure) : targetFinding(split, call, isHttp, onFailure)));
     if (!isHttp) return targets;
     const name = route.Name === 'default' ? 'the default route' : `route ${route.Name}`;
     if (route.ShadowedBy) return [shadowFinding(route, name, call)];
     const selection = route.Conditions ? `requests whose ${route.Conditions}` : 'all remaining requests';
+    if (route.RedirectStatus) {
+      const text = `${name} takes ${selection}; it responds with a redirect (${route.RedirectStatus})`;
+      return [finding(allSplits(routing).length ? 'ok' : 'warning', 'route', text)];
+    }
     const rewrite = route.PrefixRewrite && `; it rewrites the matched path to ${route.PrefixRewrite}`;
     return [
       finding('ok', 'route', `${name} takes ${selection}${rewrite}`),
@@ -75,8 +81,31 @@ export function routeFindings(routing: RouteExplanation, call: Call): Finding[] 
     const text = `${call.destination} has more routes or splits than can be listed`;
     findings.push(finding('warning', 'route', text, 'enter a path or a method to select one route'));
   }
+  return [...parentFindings(routing), ...findings];
+}
+
+/** Names the Service port and its route objects. Also reports a request that matches no rule. */
+function parentFindings(routing: RouteExplanation): Finding[] {
+  if (!routing.Attached) return [];
+  const { Parent, Routes, OtherParents } = routing.Attached;
+  const text = `requests to ${serviceAddress(Parent)} follow ${Routes.map(routeTitle).join(' and ')}; explicit upstreams, pod addresses and ports without a route do not`;
+  const findings = [finding('ok', 'route', text)];
+  if (OtherParents.length) {
+    findings.push(finding('ok', 'route', `other routes apply to ${OtherParents.map(serviceAddress).join(', ')}; enter one as the host to select it`));
+  }
+  if (!routing.Routes.length && !routing.IsTruncated) {
+    const mend = `change the request, or add a rule: ${describeRoutesCommand(routing)}`;
+    findings.push(finding('broken', 'route', 'no rule matches the request, so it gets 404 (no_route)', mend));
+  }
   return findings;
 }
+
+function invalidBackendFinding(routing: RouteExplanation, { Percent, ErrorStatus }: Split, onFailure: Verdict): Finding {
+  const text = `${Percent}% of the requests have no valid backend, and get ${ErrorStatus} (invalid_route)`;
+  return finding(onFailure, 'target', text, `read the route's status: ${describeRoutesCommand(routing)}`);
+}
+
+const describeRoutesCommand = ({ Attached }: RouteExplanation): string => (Attached?.Routes ?? []).map(({ Kind, Name }) => describeCommand(Kind, Name)).join('; ');
 
 /** Reports the gateways of the active targets. Gateways of the same kind and datacenter are alternatives. */
 export function hopFindings(routing: RouteExplanation): Finding[] {
@@ -117,7 +146,8 @@ function standbyFindings(split: Split, { source }: Call) {
 
 function targetFinding(split: Split, call: Call, isHttp: boolean, onFailure: Verdict) {
   const [primary, ...failover] = split.Targets.map((target) => `${targetName(target)} (${targetHealth(target)})`);
-  const text = `${split.Percent}% to ${primary}${failover.length ? `; failover to ${failover.join(', then ')}` : ''}`;
+  const backend = split.Backend ? `${split.Backend}, served by ` : '';
+  const text = `${split.Percent}% to ${backend}${primary}${failover.length ? `; failover to ${failover.join(', then ')}` : ''}`;
   const active = activeTarget(split);
   if (active?.Healthy === null) {
     // The catalog steps report the health of the destination's own instances.
@@ -125,13 +155,14 @@ function targetFinding(split: Split, call: Call, isHttp: boolean, onFailure: Ver
     return finding(verdict, 'target', text, 'use a token with service:read on the target and node:read on all nodes');
   }
   const lost = split.Targets.find((target) => target.Problem);
-  const mend = (lost && targetFix(lost)) || targetAdvice(split.Targets[0], call);
+  const mend = (lost && targetFix(lost)) || targetAdvice(split, call);
   if (!active?.Healthy) return finding(onFailure, 'target', `${text}; ${isHttp ? 'requests get 503' : 'connections are closed'}`, mend);
   if (split.ActiveTarget) return finding('warning', 'target', `${text}; failover is active`, mend);
   return lost ? finding('warning', 'target', text, mend) : finding('ok', 'target', text);
 }
 
-function targetAdvice(primary: Target | undefined, { source, destination }: Call) {
+function targetAdvice({ Targets: [primary], Backend }: Split, { source, destination }: Call) {
+  if (Backend && !primary?.Subset) return `start a ready pod behind ${Backend}, or set its weight to 0`;
   if (primary?.Subset) return `start an instance that matches the subset's filter in service-resolver/${primary.Service}`;
   if (primary?.Gateways?.length) return `check the instances of ${targetName(primary)} and of its gateways`;
   if (primary?.Datacenter) return `start a healthy instance of ${targetName(primary)} with a sidecar`;
@@ -149,6 +180,7 @@ export function authorizationFindings(routing: RouteExplanation | undefined, cal
     const target = activeTarget(split);
     if (!target) return [];
     const { Service: service, Datacenter: datacenter } = target;
+    if (split.IsOutsideMesh) return [finding('ok', 'intention', `${service} has no pod in the mesh, so no intention or mTLS applies`)];
     let intention = finding('unknown', 'intention', `the token lacks intention:read on ${service}`);
     if (split.Decision) intention = decisionFinding(split.Decision, call, service, onDenial);
     else if (datacenter) intention = finding('unknown', 'intention', `the intentions of ${service} in datacenter ${datacenter} are unavailable or hidden by ACLs`);

@@ -1,6 +1,7 @@
 // The routes of a service, as the servers explain them (agent/api/src/types/explain.rs).
 
 import { path } from './api';
+import type { AttachedExplanation } from './attached-routes';
 import { kindName, type GatewayExplanation } from './gateways';
 
 export type TargetGateway = {
@@ -43,7 +44,7 @@ export type IntentionDecision = {
 
 export type Split = {
   Percent: number;
-  /** The primary target, followed by the failover targets. */
+  /** The primary target, followed by the failover targets. Empty with an `ErrorStatus`. */
   Targets: Target[];
   ActiveTarget: number;
   IsHttp: boolean;
@@ -53,10 +54,16 @@ export type Split = {
   Decision: IntentionDecision | null;
   /** The sample request as a target in another datacenter receives it. Each header is `NAME: VALUE`. */
   ForwardedRequest?: { Method: string; Path: string; Headers: string[] };
+  /** The backend of an attached route, as `NAME.NAMESPACE.svc:PORT`. */
+  Backend?: string;
+  /** The response status of an invalid backend. */
+  ErrorStatus?: number;
+  /** Whether the backend has no pod with a sidecar. */
+  IsOutsideMesh?: boolean;
 };
 
 export type Route = {
-  /** The position in the router, or `default`. */
+  /** The position in the router, or `default`. An attached route has the name `NAME.NAMESPACE/RULE`. */
   Name: string;
   Conditions: string;
   /** The earlier route that takes all requests of this one. Empty or absent if this route is reachable. */
@@ -67,6 +74,8 @@ export type Route = {
   MaxRetries: number;
   RetryOn: string[];
   Splits: Split[];
+  /** Present if the calling sidecar responds with a redirect. The route then has no splits. */
+  RedirectStatus?: number;
 };
 
 export type RouteExplanation = {
@@ -78,9 +87,15 @@ export type RouteExplanation = {
   ShadowedRoute?: string;
   /** Present if the source is a gateway. */
   Gateway?: GatewayExplanation;
+  /** Present if `Routes` are those of the HTTPRoutes or GRPCRoutes of a Kubernetes Service. `Routes` can then be empty. */
+  Attached?: AttachedExplanation;
 };
 
 export const explainPath = (source: string, destination: string) => path`/v1/internal/explain?source=${source}&destination=${destination}`;
+
+/** Requests the discovery chain even if the source is a transparent pod. An upstream with a datacenter skips attached routes. */
+export const explainChainPath = (source: string, destination: string, datacenter: string): string =>
+  explainPath(source, destination) + path`&upstream-dc=${datacenter}`;
 
 export const hasHttpRoutes = ({ Protocol }: RouteExplanation) => ['http', 'http2', 'grpc'].includes(Protocol);
 

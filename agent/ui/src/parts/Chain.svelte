@@ -1,14 +1,24 @@
 <!-- The routes that sidecars apply to the traffic for a service, with their weights and targets. -->
 <script lang="ts">
   import { path } from '../lib/api';
+  import {
+    ATTACHED_ROUTES_PATH,
+    describeCallers,
+    describeMatches,
+    describeParent,
+    routeTitle,
+    serviceAddress,
+    type AttachedRoute,
+    type AttachedRoutesReport,
+  } from '../lib/attached-routes';
   import { live, SLOW_POLL } from '../lib/live.svelte';
   import { reference } from '../lib/remote';
-  import { to, toService } from '../lib/router.svelte';
+  import { router, to, toService } from '../lib/router.svelte';
   import {
     describeGateway,
     describeRetries,
     describeTimeouts,
-    explainPath,
+    explainChainPath,
     hasHttpRoutes,
     targetFix,
     targetHealth,
@@ -17,15 +27,19 @@
     type Split,
     type Target,
   } from '../lib/routes';
+  import Problem from './Problem.svelte';
   import State from './State.svelte';
   import Wait from './Wait.svelte';
 
   type DiscoveryChain = { Chain: { Targets: Record<string, { Service: string; ConnectTimeout: string }> } };
 
+  const MAX_LISTED_CALLERS = 5;
+
   let { name }: { name: string } = $props();
 
   // The source affects only the intention decisions, which this component does not show.
-  const answer = live<RouteExplanation>(() => explainPath(name, name));
+  const answer = live<RouteExplanation>(() => explainChainPath(name, name, router.datacenter));
+  const attached = live<AttachedRoutesReport>(() => ({ path: ATTACHED_ROUTES_PATH, params: { service: name }, pollMs: SLOW_POLL }));
   const chain = live<DiscoveryChain>(() => ({ path: path`/v1/discovery-chain/${name}`, pollMs: SLOW_POLL }));
   const connectTimeouts = $derived(new Map(Object.values(chain.value?.Chain.Targets ?? {}).map((one) => [one.Service, one.ConnectTimeout])));
 
@@ -59,11 +73,59 @@
   </ul>
 {/snippet}
 
+{#snippet attachedRoute(route: AttachedRoute)}
+  {const callers = $derived(route.UpstreamCallers ?? [])}
+  <section aria-label="{routeTitle(route.Route)} on {route.Service.Namespace}/{route.Service.Name}">
+    <h3>{routeTitle(route.Route)}</h3>
+    <dl class="small">
+      <dt>Service</dt><dd>{describeParent(route)}</dd>
+      <dt>Callers</dt><dd>{describeCallers(route)}</dd>
+    </dl>
+    {#each route.Rules ?? [] as rule, index (index)}
+      <div>
+        <p><span class="quiet">Rule {rule.Name}:</span> {describeMatches(rule)}</p>
+        <ul>
+          {#if rule.RedirectStatus}
+            <li class="split"><strong>100%</strong>redirect with status {rule.RedirectStatus}</li>
+          {:else if rule.Backends.some((share) => share.Percent)}
+            {#each rule.Backends as share, at (at)}
+              <li class="split"><strong>{share.Percent}%</strong><span class={{ bad: !share.Backend }}>{share.Backend || 'invalid backend, status 500'}</span></li>
+            {/each}
+          {:else}
+            <li class="split"><strong>100%</strong><span class="bad">no backend, status 500</span></li>
+          {/if}
+        </ul>
+      </div>
+    {/each}
+    {#each route.EmptyBackends ?? [] as backend, index (index)}
+      <p role="note"><State state="warning" word="No ready endpoint:" /> {serviceAddress(backend)}. Start a pod, or set the backend's weight to 0.</p>
+    {/each}
+    {#each route.OverriddenEntries ?? [] as entry, index (index)}
+      <p role="note">
+        <State state="warning" word="Overridden:" />
+        the requests of this route skip <a href={to('config', entry.Kind, entry.Name)}>{entry.Kind}/{entry.Name}</a>.
+      </p>
+    {/each}
+    {#if callers.length}
+      {const unlisted = $derived(callers.length > MAX_LISTED_CALLERS ? ` and ${callers.length - MAX_LISTED_CALLERS} more` : '')}
+      <p role="note">
+        <State state="warning" word="Bypassed:" />
+        the explicit upstreams of {callers.slice(0, MAX_LISTED_CALLERS).join(', ')}{unlisted} do not follow this route.
+      </p>
+    {/if}
+  </section>
+{/snippet}
+
+{#each attached.value?.Routes ?? [] as route, index (index)}{@render attachedRoute(route)}{/each}
+{#if attached.value?.IsTruncated}<p class="warn" role="note">Some HTTPRoutes or GRPCRoutes may be missing, because the query reached its time limit.</p>{/if}
+<!-- Older agents lack the endpoint. -->
+{#if attached.error && attached.error.status !== 404}<Problem error={attached.error} />{/if}
 <Wait {answer}>
   {#snippet children(routing)}
     <p class="quiet">
+      {#if attached.value?.Routes.length}Explicit upstreams and Service ports without an HTTPRoute or GRPCRoute use the routing below.{/if}
       Protocol: {routing.Protocol}.
-      {#if routing.IsDefaultChain}
+      {#if routing.IsDefaultChain && (attached.error || attached.value?.Routes.length === 0)}
         No router, splitter or resolver applies. To add one, create a <a href={to('config')}>config entry</a>.
       {:else if routing.Routes.length > 1}
         Each request takes the first route that matches.

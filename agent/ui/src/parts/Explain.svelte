@@ -30,7 +30,7 @@
   const REMOTE_TIMEOUT_MS = 5000;
 
   let isHttp = $state(false);
-  let isGateway = $state(false);
+  let hasHostField = $state(false);
   let hostInput = $state('');
   let methodInput = $state('');
   let pathInput = $state('');
@@ -83,9 +83,9 @@
       }),
       readTraffic(),
     ]);
-    isGateway = !!routing?.Gateway;
-    // The form must stay after a request that the gateway does not forward.
-    isHttp = !!routing && (hasHttpRoutes(routing) || (isGateway && Object.values(request).some(Boolean)));
+    hasHostField = !!routing?.Gateway || !!routing?.Attached?.OtherParents.length || !!request.header;
+    // The form must stay after a request that selects no HTTP route.
+    isHttp = !!routing && (hasHttpRoutes(routing) || (hasHostField && Object.values(request).some(Boolean)));
     const callers = routing?.Gateway ? await rows(path`/v1/health/service/${source}`) : sidecars;
     // Where none matches, what the servers say is the default.
     const decision = decide(Object.values(matches).flat(), source, destination, Allowed);
@@ -108,7 +108,7 @@
     <h2>Does {source} reach {destination}?</h2>
     {#if isHttp}
       <form onsubmit={submit}>
-        {#if isGateway}
+        {#if hasHostField}
           <div class="host"><Field label="Host"><input bind:value={hostInput} placeholder="any" spellcheck="false" autocapitalize="off" /></Field></div>
         {/if}
         <Field label="Method"><input bind:value={methodInput} placeholder={pathInput ? 'GET' : 'any'} spellcheck="false" /></Field>

@@ -18,6 +18,8 @@
 
   const problems = $derived([...traffic.problems, ...(traffic.summary?.Unanswered ?? [])]);
   const shown = $derived([...rows].sort(bySeverity).slice(0, MAX_ROWS));
+  // A label such as `NAME.NAMESPACE/RULE` is longer than a position in a router.
+  const hasNamedRoutes: boolean = $derived(shown.some((row) => row.Route.includes('/')));
 
   function routingNote(row: TrafficRow) {
     if (row.IsPlaintext) return 'no mTLS, inferred from an address';
@@ -31,13 +33,13 @@
 
 <!-- svelte-ignore a11y_no_noninteractive_tabindex -->
 <div class="scroller" role="region" aria-label="{direction} traffic table" tabindex="0">
-  <table aria-label="{direction} traffic">
+  <table aria-label="{direction} traffic" class={{ 'named-routes': hasNamedRoutes }}>
     <thead>
       <tr>
         {#if direction === 'Forwarded'}<th scope="col">Source</th>{/if}
         <th scope="col">{direction === 'Inbound' ? 'Source' : 'Destination'}</th>
         <th scope="col" style:width="6rem">Subset</th>
-        <th scope="col" style:width="5rem">Route</th>
+        <th scope="col" style:width={hasNamedRoutes ? '11rem' : '5rem'}>Route</th>
         <th scope="col" style:width="7rem">Status</th>
         {#each ['Rate', 'Errors', 'p50', 'p99'] as title (title)}<th scope="col" class="number" style:width="5.25rem">{title}</th>{/each}
         <th scope="col" class="failure" style:width="13rem">Most common failure</th>
@@ -55,7 +57,7 @@
             <span class="quiet small">{[routingNote(row), gatewayNote(row)].filter(Boolean).join(', ')}</span>
           </td>
           <td class="cut">{row.Subset || (row.CountedBy === 'destination' ? 'unknown' : '–')}</td>
-          <td class="cut">{row.Protocol === 'tcp' ? 'TCP' : row.Route || 'unknown'}</td>
+          <td class="cut" title={row.Route || undefined}>{row.Protocol === 'tcp' ? 'TCP' : row.Route || 'unknown'}</td>
           <td>
             {#if isInDoubt(row, problems)}<State state="unknown" word="unknown" />{:else}<State state={STATE_OF[row.Status]} word={row.Status} />{/if}
           </td>
@@ -81,6 +83,9 @@
   }
   table {
     min-width: 62rem;
+  }
+  .named-routes {
+    min-width: 68rem;
   }
   .failure {
     padding-left: 12px;

@@ -8,7 +8,7 @@
   import { decide, otherwise, outcome } from '../lib/mesh';
   import { write } from '../lib/route';
   import { router } from '../lib/router.svelte';
-  import { activeTarget, allSplits, explainPath, targetName, type RouteExplanation } from '../lib/routes';
+  import { activeTarget, allSplits, explainChainPath, targetName, type RouteExplanation } from '../lib/routes';
   import { settings } from '../lib/settings';
   import type { Instance, Intention, Upstream } from '../lib/types';
   import State from './State.svelte';
@@ -24,7 +24,7 @@
   const endpoints = live<Instance[]>(() => (isQuery ? undefined : { path: path`/v1/health/connect/${name}`, datacenter }));
   // The destination enforces intentions, so its datacenter decides.
   const remoteIntentions = live<Intention[]>(() => (isRemote && !isQuery ? { path: '/v1/connect/intentions', datacenter } : undefined));
-  const routing = live<RouteExplanation>(() => (isQuery || isRemote ? undefined : { path: explainPath(source, name), pollMs: SLOW_POLL }));
+  const routing = live<RouteExplanation>(() => (isQuery || isRemote ? undefined : { path: explainChainPath(source, name, datacenter), pollMs: SLOW_POLL }));
 
   const rules = $derived(isRemote ? remoteIntentions : intentions);
   const healthy = $derived(endpoints.value?.filter(isHealthy).length ?? 0);
