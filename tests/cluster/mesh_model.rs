@@ -6,6 +6,7 @@
 
 #![expect(clippy::print_stdout, reason = "prints the progress of long runs")]
 
+mod api_server;
 mod application;
 mod callers;
 mod catalog;
@@ -20,6 +21,7 @@ mod listeners;
 mod model;
 mod operations;
 mod operator;
+mod pod;
 mod reaction;
 mod registration;
 mod run;

@@ -13,12 +13,13 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
+    net::{TcpSocket, TcpStream},
 };
 
 use super::{
     application::{GRPC_PREFIX_BYTES, GRPC_STATUS},
-    topology::{Flow, Instance, Protocol},
+    pod,
+    topology::{Caller, Flow, Instance, Protocol},
 };
 
 const GRPC_PERMISSION_DENIED: &str = "7";
@@ -78,8 +79,14 @@ impl Client {
 
     async fn connect(&self) -> Result<TcpStream> {
         let Flow { caller, service, dc, .. } = self.flow;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, caller.upstream_port(service, dc)));
-        let stream = TcpStream::connect(address).await?;
+        let socket = TcpSocket::new_v4()?;
+        let mut address =
+            SocketAddr::from((Ipv4Addr::LOCALHOST, caller.upstream_port(service, dc)));
+        if caller == Caller::Pod {
+            socket.bind((pod::SOURCE_ADDRESS, 0).into())?;
+            address = pod::address_of(service);
+        }
+        let stream = socket.connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(stream)
     }

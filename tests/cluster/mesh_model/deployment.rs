@@ -18,10 +18,12 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::{
+    api_server,
     application::Application,
     entries::entries,
     gateways, listeners,
     model::{DefaultPolicy, Fault, Model},
+    pod,
     registration::Registration,
     topology::{Caller, Dc, Instance, Node, Part},
 };
@@ -62,12 +64,14 @@ impl Deployment {
         let callers = Caller::ALL.map(Part::Caller);
         let parts = Vec::from_iter(instances.chain(Part::gateways()).chain(callers));
         mesh.create_tokens(model);
+        api_server::start(mesh.machine(Node::Callers(Dc::Dc1)));
+        pod::write_services(&mesh, model);
         parts.into_iter().for_each(|part| mesh.add(part));
         mesh
     }
 
     fn start_agents() -> Self {
-        let federation = Federation::start_with(&binary("lictor"), seal_and_audit);
+        let federation = Federation::start_with(&binary("lictor"), configure_server);
         let names = ["callers", "apps1", "apps2", "border1", "border2"];
         let clients = [1, 2].map(|number| federation.start_clients(number, names));
         let Federation { primary, secondary, network } = federation;
@@ -92,7 +96,7 @@ impl Deployment {
     fn create_tokens(&mut self, model: &Model) {
         let sidecars = Instance::all().filter(|it| !it.is_external()).map(Part::Sidecar);
         let proxies = sidecars.chain(Part::gateways()).chain(Caller::ALL.map(Part::Caller));
-        for part in proxies {
+        for part in proxies.filter(|it| *it != Part::POD) {
             let token = create_token(self.server(model, Dc::Dc1), &Registration::of(part));
             self.tokens.insert(part, token);
         }
@@ -135,9 +139,13 @@ impl Deployment {
 
     /// Registers and starts an application or a proxy.
     pub(super) fn add(&mut self, part: Part) {
-        let machine = &self.host_of(part).machine;
-        let definition = Registration::of(part).definition(machine.address());
-        put(machine, "/v1/agent/service/register", &definition);
+        if part == Part::POD {
+            pod::register(self);
+        } else {
+            let machine = &self.host_of(part).machine;
+            let definition = Registration::of(part).definition(machine.address());
+            put(machine, "/v1/agent/service/register", &definition);
+        }
         self.registered.insert(part);
         self.start_process(part);
     }
@@ -293,6 +301,10 @@ impl Deployment {
                 let application = Application::start(self.machine(instance.node()), instance);
                 self.applications.insert(instance, application);
             }
+            Part::POD => {
+                let command = pod::sidecar_command(self);
+                self.host_of(part).spawn(&Registration::of(part).id, &command);
+            }
             _ => {
                 let registration = Registration::of(part);
                 let command = registration.command(&self.write_token_file(part));
@@ -331,12 +343,15 @@ impl Deployment {
     }
 }
 
-fn seal_and_audit(server: &Machine) {
+fn configure_server(server: &Machine) {
     let [key, log] = [KEY_FILE, AUDIT_FILE].map(|name| server.dir().join(name));
     fs::write(&key, FIRST_KEY).unwrap();
     let audit = json!({"enabled": true, "sink": {"file": {"path": log}}});
     let config = json!({"connect": {"ca_encryption_key_file": key}, "audit": audit});
     server.write_config("secrets.json", &config);
+    if server.name().starts_with(Dc::Dc1.name()) {
+        server.write_config("kubernetes.json", &api_server::server_settings());
+    }
 }
 
 pub(super) fn put(machine: &Machine, path: &str, body: &Value) {

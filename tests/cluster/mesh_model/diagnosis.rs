@@ -16,7 +16,8 @@ use super::{
     callers::{Observation, Outcome},
     deployment::Deployment,
     exclusions,
-    model::{DefaultPolicy, Fault, Model},
+    model::{DefaultPolicy, Fault, Model, weighted_versions},
+    pod,
     registration::Registration,
     topology::{Caller, Dc, Flow, Part, Service, Style},
 };
@@ -134,7 +135,7 @@ fn explain_arguments(flow: Flow) -> String {
     let name = flow.service.name();
     let namespace = if name.contains('.') { "" } else { "default/" };
     let mut arguments = format!("{} {namespace}{name}", flow.caller.name());
-    if !flow.caller.is_gateway() {
+    if flow.caller.names_datacenters() {
         arguments = format!("-upstream-datacenter {} {arguments}", flow.dc.name());
     }
     if flow.service != Service::Db {
@@ -209,6 +210,7 @@ fn judge_doctor(
         model.faults.iter().any(|(part, fault)| may_cause(*part, *fault, &it.subject))
             || CALL_SUBJECTS.contains(&&*it.subject) && it.verdict <= for_calls
             || it.subject == "intentions" && model.default_policy == DefaultPolicy::DenyOnClients
+            || route_problems(model, dc).iter().any(|(route, _)| it.text.contains(route))
             || broken_gateway(model, dc).is_some_and(|gateway| it.text.contains(gateway.name()))
     };
     findings.iter().find(|it| !is_justified(it)).map(|it| format!("reports {:?}", it.text))
@@ -231,11 +233,32 @@ fn broken_gateway(model: &Model, dc: Dc) -> Option<Caller> {
     gateways.into_iter().find(|(it, is_broken)| *is_broken && it.dc() == dc).map(|(it, _)| it)
 }
 
+/// Returns the attached routes that may have a finding, and whether they must have one.
+fn route_problems(model: &Model, dc: Dc) -> Vec<(String, bool)> {
+    let (config, mut problems) = (&model.config, Vec::new());
+    for (service, percent) in config.attached_routes.iter().filter(|_| dc == Caller::Pod.dc()) {
+        let overrides =
+            config.splitters.contains_key(service) || config.admin_routes.contains_key(service);
+        let has_empty_backend = weighted_versions(*percent).any(|version| {
+            config.default_subsets.get(service).is_some_and(|subset| *subset != version)
+                || !model.pods(*service, version).any(|it| model.is_healthy(it))
+        });
+        // A resolver can lead to other instances, which may be healthy or not.
+        let is_resolved = config.resolvers.contains_key(service);
+        if overrides || has_empty_backend || is_resolved {
+            problems.push((pod::route_name(*service), overrides || !is_resolved));
+        }
+    }
+    problems
+}
+
 /// Returns the mildest verdict and a part of the text for each problem that `dc` must report.
 fn required_findings(model: &Model, dc: Dc) -> Vec<(Verdict, String)> {
     let gateway =
         broken_gateway(model, dc).map(|it| (Verdict::Broken, format!("{}-proxy", it.name())));
     let mut required = Vec::from_iter(gateway);
+    let routes = route_problems(model, dc).into_iter().filter(|(_, is_required)| *is_required);
+    required.extend(routes.map(|(route, _)| (Verdict::Warning, route)));
     if model.default_policy == DefaultPolicy::DenyOnClients {
         required.push((Verdict::Warning, "client agents deny them".to_owned()));
     }
@@ -252,8 +275,9 @@ fn required_findings(model: &Model, dc: Dc) -> Vec<(Verdict, String)> {
             _ => (Verdict::Unknown, format!("of {} on", Registration::of(*part).service)),
         });
     }
-    let is_counted =
-        |it: &Flow| it.caller.dc() == dc && it.caller != Caller::EnvoyShop && model.is_exposed(*it);
+    // Envoy reports no calls, and the pod reports some under the name of a Kubernetes Service.
+    let is_reported = |it: &Flow| !matches!(it.caller, Caller::EnvoyShop | Caller::Pod);
+    let is_counted = |it: &Flow| it.caller.dc() == dc && is_reported(it) && model.is_exposed(*it);
     for flow in Flow::all().into_iter().filter(is_counted) {
         let expected = model.expect(flow);
         if expected.may_fail && least_verdict(model, flow) > Verdict::Ok {

@@ -11,7 +11,7 @@ use super::{
 };
 
 /// An odd seed runs under the strict profile.
-pub(super) const FIXED_SEEDS: [u64; 2] = [148_370, 34_803];
+pub(super) const FIXED_SEEDS: [u64; 2] = [184_736, 53_571];
 pub(super) const OPERATIONS_PER_SEED: usize = 16;
 
 const TCP_APPLICATION: Part = Part::Application(Instance(Service::Db, Dc::Dc1, 1));
@@ -33,7 +33,11 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny for `feed` must hold until the end.
-pub(super) const ROUTINE_WORK: [Operation; 28] = [
+pub(super) const ROUTINE_WORK: [Operation; 34] = [
+    SetAttachedRoute(Service::Feed, Some(50)),
+    SetSplitter(Service::Api, Some(100)),
+    SetAttachedRoute(Service::Api, Some(0)),
+    SetSplitter(Service::Api, None),
     SetIntention(Source::Any, Service::Api, None),
     SetDefaultPolicy(DefaultPolicy::DenyOnClients),
     SetDefaultPolicy(DefaultPolicy::Allow),
@@ -57,7 +61,9 @@ pub(super) const ROUTINE_WORK: [Operation; 28] = [
     RestartWithoutServers(Part::Caller(Caller::EnvoyShop)),
     RotateEncryptionKey(Dc::Dc2),
     RestoreSecondary,
+    SetAttachedRoute(Service::Api, Some(100)),
     Intrude,
+    SetAttachedRoute(Service::Api, None),
     RunFailingProgram(Instance(Service::Api, Dc::Dc1, 1)),
     Break(SIDECAR, Fault::TokenDeleted),
     Repair(SIDECAR),
@@ -89,6 +95,7 @@ const COMBINATIONS: [&[Combination]; 2] = [
         |it, model| has_failover(model) && it == Break(Part::ProxyWan, Fault::CutOff),
         |it, _| matches!(it, SetIntention(_, _, Some(Access::DenyAdmin))),
         |it, _| matches!(it, Restart(_)),
+        |it, _| matches!(it, SetAttachedRoute(..)),
     ],
 ];
 

@@ -47,6 +47,8 @@ pub(super) struct Config {
     /// The percentage of `V1`. The rest goes to `V2`.
     pub(super) splitters: BTreeMap<Service, u8>,
     pub(super) admin_routes: BTreeMap<Service, Version>,
+    /// The same percentage as in `splitters`, in a route on the service's Kubernetes Service.
+    pub(super) attached_routes: BTreeMap<Service, u8>,
     /// The services without a route in the ingress gateway and the API gateway.
     pub(super) unexposed: BTreeSet<Service>,
     /// The service without a listener in the ingress gateway, while the test takes its port.
@@ -93,6 +95,20 @@ pub(super) struct Expected {
 /// The instances of a service in one datacenter, or a subset of them.
 type Target = (Dc, Option<Version>);
 
+/// One result of a request's routing, before the resolver's redirect or failover.
+struct Choice {
+    subset: Option<Version>,
+    /// The Kubernetes Service that an attached route has selected.
+    backend: Option<Version>,
+}
+
+/// Returns the versions that get calls if `V1` gets `percent` of them.
+pub(super) fn weighted_versions(percent: u8) -> impl Iterator<Item = Version> {
+    [(percent > 0).then_some(Version::V1), (percent < 100).then_some(Version::V2)]
+        .into_iter()
+        .flatten()
+}
+
 impl Model {
     pub(super) fn initial() -> Self {
         let config = Config {
@@ -102,6 +118,7 @@ impl Model {
             default_subsets: BTreeMap::new(),
             splitters: BTreeMap::new(),
             admin_routes: BTreeMap::new(),
+            attached_routes: BTreeMap::new(),
             unexposed: BTreeSet::new(),
             closed_listener: None,
             is_legacy_linked: true,
@@ -235,10 +252,12 @@ impl Model {
             return Expected { may_fail: true, ..expected };
         }
         let config = self.config_in(flow.caller.dc());
-        for subset in config.subsets(flow) {
-            let targets = config.targets(flow, subset).into_iter();
-            let mut reachable = targets
-                .map(|it| self.reachable(flow, it, &mut expected.parts))
+        for Choice { subset, backend } in config.choices(flow) {
+            let mut targets = config.targets(flow, subset);
+            // A Service without pods belongs to no mesh service, and so has no resolver.
+            targets.retain(|_| backend.is_none_or(|it| self.pods(flow.service, it).count() > 0));
+            let mut reachable = (targets.into_iter())
+                .map(|it| self.reachable(flow, it, backend, &mut expected.parts))
                 .inspect(|instances| expected.skipped_targets += usize::from(instances.is_empty()));
             match reachable.find(|instances| !instances.is_empty()) {
                 Some(found) if self.allows(flow, found[0].dc()) => expected.instances.extend(found),
@@ -252,13 +271,30 @@ impl Model {
         expected
     }
 
-    /// Returns the healthy instances of `target` with a working path, and adds to `parts`.
-    fn reachable(&self, flow: Flow, target: Target, parts: &mut BTreeSet<Part>) -> Vec<Instance> {
-        let (dc, subset) = target;
+    /// Returns the instances behind the Kubernetes Service of one version.
+    pub(super) fn pods(
+        &self,
+        service: Service,
+        version: Version,
+    ) -> impl Iterator<Item = Instance> {
+        let all = service.instances(Caller::Pod.dc()).into_iter();
+        all.filter(move |it| it.version() == version && self.instances.contains(it))
+    }
+
+    /// Returns the healthy instances of a target with a working path, and adds to `parts`.
+    fn reachable(
+        &self,
+        flow: Flow,
+        (dc, subset): Target,
+        backend: Option<Version>,
+        parts: &mut BTreeSet<Part>,
+    ) -> Vec<Instance> {
+        // A Kubernetes Service selects no instances of another datacenter.
+        let versions = [subset, backend.filter(|_| dc == flow.caller.dc())];
         let works = |part: &Part| self.is_passing(*part) && !self.is_silent(*part);
         let mut reachable = Vec::new();
         for instance in flow.service.instances(dc) {
-            let is_selected = subset.is_none_or(|version| version == instance.version());
+            let is_selected = versions.iter().flatten().all(|it| *it == instance.version());
             if is_selected && self.is_healthy(instance) && self.is_in_mesh(instance) {
                 let path = self.path(flow.caller, instance);
                 reachable.extend(path.iter().all(|hop| hop.iter().any(works)).then_some(instance));
@@ -270,15 +306,19 @@ impl Model {
 }
 
 impl Config {
-    /// Applies the router and the splitter. A route to a subset bypasses the splitter.
-    fn subsets(&self, flow: Flow) -> Vec<Option<Version>> {
+    /// An attached route bypasses the router, and a route to a subset bypasses the splitter.
+    fn choices(&self, flow: Flow) -> Vec<Choice> {
+        let attached = self.attached_routes.get(&flow.service);
         let route = self.admin_routes.get(&flow.service).filter(|_| flow.is_admin);
-        match (route, self.splitters.get(&flow.service)) {
-            (Some(version), _) => vec![Some(*version)],
-            (None, Some(100)) => vec![Some(Version::V1)],
-            (None, Some(0)) => vec![Some(Version::V2)],
-            (None, Some(_)) => vec![Some(Version::V1), Some(Version::V2)],
-            (None, None) => vec![self.default_subsets.get(&flow.service).copied()],
+        let subset = self.default_subsets.get(&flow.service).copied();
+        let to_subset = |it| Choice { subset: Some(it), backend: None };
+        let to_backend = |it| Choice { subset, backend: Some(it) };
+        let splitter = self.splitters.get(&flow.service);
+        match (attached.filter(|_| flow.caller == Caller::Pod), route, splitter) {
+            (Some(percent), ..) => weighted_versions(*percent).map(to_backend).collect(),
+            (None, Some(version), _) => vec![to_subset(*version)],
+            (None, None, Some(percent)) => weighted_versions(*percent).map(to_subset).collect(),
+            (None, None, None) => vec![Choice { subset, backend: None }],
         }
     }
 

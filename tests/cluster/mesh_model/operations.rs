@@ -13,7 +13,7 @@ use super::{
     deployment::Deployment,
     gateways, listeners,
     model::{Access, DefaultPolicy, Fault, Mode, Model, Resolver, Source},
-    operator,
+    operator, pod,
     registration::Registration,
     secrets, teams,
     topology::{Caller, Dc, Instance, Node, Part, Protocol, Service, Version},
@@ -37,6 +37,8 @@ pub(super) enum Operation {
     SetDefaultSubset(Service, Option<Version>),
     SetSplitter(Service, Option<u8>),
     SetAdminRoute(Service, Option<Version>),
+    /// Attaches an HTTPRoute or a GRPCRoute to the Kubernetes Service.
+    SetAttachedRoute(Service, Option<u8>),
     SetExposed(Service, bool),
     SetLegacyLinked(bool),
     SetMode(Mode),
@@ -91,9 +93,8 @@ const GENERATORS: &[(u32, Generator)] = &[
     (5, |rng, _| Some(SetResolver(service(rng), Some(Resolver::FailoverToOtherDc)))),
     (3, |rng, _| Some(SetResolver(service(rng), one_of(rng, RESOLVERS)))),
     (2, |rng, _| Some(SetDefaultSubset(service(rng), one_of(rng, SUBSETS)))),
-    (4, |rng, _| {
-        Some(SetSplitter(service(rng), one_of(rng, [None, Some(0), Some(50), Some(100)])))
-    }),
+    (4, |rng, _| Some(SetSplitter(service(rng), one_of(rng, SPLITS)))),
+    (8, |rng, _| Some(SetAttachedRoute(service(rng), one_of(rng, SPLITS)))),
     (4, |rng, _| Some(SetAdminRoute(service(rng), one_of(rng, SUBSETS)))),
     (4, |rng, _| Some(SetExposed(service(rng), rng.random_bool(0.7)))),
     (4, |rng, _| Some(SetLegacyLinked(rng.random_bool(0.8)))),
@@ -130,6 +131,7 @@ const MODES: [Mode; 3] = [Mode::None, Mode::Local, Mode::Remote];
 const ACCESSES: [Access; 3] = [Access::Allow, Access::Deny, Access::DenyAdmin];
 const DEFAULT_POLICIES: [DefaultPolicy; 3] =
     [DefaultPolicy::Deny, DefaultPolicy::Allow, DefaultPolicy::DenyOnClients];
+const SPLITS: [Option<u8>; 4] = [None, Some(0), Some(50), Some(100)];
 const SUBSETS: [Option<Version>; 3] = [None, Some(Version::V1), Some(Version::V2)];
 const RESOLVERS: [Option<Resolver>; 4] = [
     None,
@@ -193,6 +195,13 @@ impl Operation {
                 set(&mut model.config.splitters, it, percent);
             }
             SetAdminRoute(it, to) if is_http(it) => set(&mut model.config.admin_routes, it, to),
+            SetAttachedRoute(it, percent)
+                if Caller::Pod.upstreams().any(|(own, _)| own == it) && percent <= Some(100) =>
+            {
+                set(&mut model.config.attached_routes, it, percent);
+            }
+            // The pod has no ACL token and no saved state.
+            RotateToken(Part::POD, _) | RestartWithoutServers(Part::POD) => return None,
             SetExposed(Service::Db, _) if model.is_certificate_expired => return None,
             SetExposed(it, is_exposed) => include(&mut model.config.unexposed, it, !is_exposed),
             SetLegacyLinked(is_linked) => model.config.is_legacy_linked = is_linked,
@@ -263,6 +272,7 @@ impl Operation {
             }
             SetMaintenance(instance, is_on) => mesh.set_maintenance(instance, is_on),
             SetDefaultPolicy(policy) => mesh.set_default_policy(policy),
+            SetAttachedRoute(service, _) => pod::write_route(mesh, after, service),
             TakePort(service) => {
                 mesh.port_holder = Some(listeners::take_port(mesh, after, service))
             }
@@ -291,6 +301,7 @@ impl Operation {
             RestoreSecondary => mesh.run_snapshot_command(Node::Server(Dc::Dc2, 1), "restore"),
             _ => mesh.write_entries(after),
         }
+        pod::follow_health(mesh, before, after);
     }
 
     /// Returns the parts whose calls may fail for a while, and the cause. No other call may fail.

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::{
     deployment::{Deployment, put},
     model::{Access, Model},
+    pod::CLUSTER,
     topology::{Dc, Node},
 };
 use crate::federation::{entries, get, wait_for};
@@ -48,8 +49,8 @@ fn complete(mesh: &mut Deployment, model: &Model) {
 
 fn write_heartbeat(mesh: &Deployment, model: &Model, note: &str) {
     let request = json!({
-        "Node": heartbeat_node("east"), "Address": "127.0.0.1",
-        "NodeMeta": {"synthetic-node": "true", "k8s-cluster": "east"},
+        "Node": heartbeat_node(CLUSTER), "Address": "127.0.0.1",
+        "NodeMeta": {"synthetic-node": "true", "k8s-cluster": CLUSTER},
         "Check": {"CheckID": HEARTBEAT_CHECK, "Name": "Operator", "Status": "passing", "Notes": note},
     });
     put(mesh.server(model, Dc::Dc1), "/v1/catalog/register", &request);

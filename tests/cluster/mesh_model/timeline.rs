@@ -10,7 +10,7 @@ use super::{
     callers::{Observation, Outcome},
     exclusions,
     model::{ENVOY_DRAIN_SECONDS, Expected, Fault, Model},
-    topology::{Dc, Flow, Instance, Node, Part, Protocol, Service},
+    topology::{Dc, Flow, Instance, Node, Part, Service},
 };
 
 /// How long a fault without resets, or its repair, can still affect single calls. Idle connections,
@@ -195,10 +195,7 @@ fn permits(model: &Model, expected: &Expected, observed: &Observation) -> bool {
     match observed.outcome {
         Outcome::Response(instance) => expected.instances.contains(&instance),
         Outcome::Denied => expected.may_be_denied,
-        // A denied TCP connection looks like any other failure.
-        Outcome::Failed(_) => {
-            expected.may_fail || expected.may_be_denied && flow.service.protocol() == Protocol::Tcp
-        }
+        Outcome::Failed(_) => expected.may_fail || expected.may_be_denied && flow.hides_denial(),
         Outcome::StreamContinued(instance) => !model.revokes_stream(flow, instance),
         Outcome::StreamBroke(..) => false,
     }

@@ -27,7 +27,8 @@ values! {
     /// A service has the instances 1 to 3 in each datacenter.
     pub(super) struct Instance(pub(super) Service, pub(super) Dc, pub(super) u8);
 
-    pub(super) enum Caller { Web, Jobs, EnvoyShop, IngressGateway, ApiGateway }
+    /// `Pod` has a transparent proxy, and calls Kubernetes Services.
+    pub(super) enum Caller { Web, Jobs, EnvoyShop, IngressGateway, ApiGateway, Pod }
 
     /// A machine with an agent. Numbers start at 1.
     pub(super) enum Node { Server(Dc, u8), Callers(Dc), Apps(Dc, u8), Border(Dc, u8) }
@@ -173,11 +174,11 @@ impl fmt::Display for Instance {
 }
 
 impl Caller {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Web, Self::Jobs, Self::EnvoyShop, Self::IngressGateway, Self::ApiGateway];
+    pub(super) const ALL: [Self; 6] =
+        [Self::Web, Self::Jobs, Self::EnvoyShop, Self::IngressGateway, Self::ApiGateway, Self::Pod];
 
     pub(super) fn name(self) -> &'static str {
-        ["web", "jobs.prod", "shop.prod", "edge", "public"][self as usize]
+        ["web", "jobs.prod", "shop.prod", "edge", "public", "cart.prod"][self as usize]
     }
 
     pub(super) fn dc(self) -> Dc {
@@ -188,10 +189,14 @@ impl Caller {
         matches!(self, Self::IngressGateway | Self::ApiGateway)
     }
 
-    /// A gateway cannot name another datacenter.
+    pub(super) fn names_datacenters(self) -> bool {
+        !self.is_gateway() && self != Self::Pod
+    }
+
     pub(super) fn upstreams(self) -> impl Iterator<Item = (Service, Dc)> {
         let all = Service::ALL.into_iter().flat_map(|service| Dc::ALL.map(|dc| (service, dc)));
-        all.filter(move |(_, dc)| !self.is_gateway() || *dc == self.dc())
+        all.filter(move |(_, dc)| self.names_datacenters() || *dc == self.dc())
+            .filter(move |(it, _)| self != Self::Pod || matches!(it, Service::Api | Service::Feed))
     }
 
     pub(super) fn upstream_port(self, service: Service, dc: Dc) -> u16 {
@@ -212,6 +217,8 @@ impl Node {
 }
 
 impl Part {
+    pub(super) const POD: Self = Self::Caller(Caller::Pod);
+
     pub(super) fn gateways() -> impl Iterator<Item = Self> {
         Dc::ALL.into_iter().flat_map(|dc| [dc.mesh_gateways(), dc.terminating_gateways()]).flatten()
     }
@@ -258,6 +265,12 @@ impl Flow {
             }
         }
         flows
+    }
+
+    /// Returns whether a denial looks like any other failure. A transparent proxy has no route to a
+    /// denied service.
+    pub(super) fn hides_denial(self) -> bool {
+        self.service.protocol() == Protocol::Tcp || self.caller == Caller::Pod
     }
 
     pub(super) fn path(self) -> &'static str {

@@ -1,0 +1,98 @@
+//! A mock Kubernetes API server, which confirms the token of the [pod](super::pod). It also saves
+//! the published roots, as the kubelet does.
+
+use std::{
+    fs,
+    net::{Ipv4Addr, SocketAddrV4},
+    path::Path,
+    sync::{Arc, LazyLock},
+};
+
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use harness::Machine;
+use http::{Method, Request, Response};
+use http_body_util::{BodyExt as _, Full};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::TokioIo;
+use rcgen::{CertifiedKey, KeyPair};
+use rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+
+use super::pod::{NAMESPACE, POD_NAME, ROOTS_FILE};
+
+/// The primary's caller machine, which no fault cuts off.
+const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 14), 6443);
+const AUDIENCE: &str = "lictor";
+
+static CERTIFICATE: LazyLock<CertifiedKey<KeyPair>> =
+    LazyLock::new(|| rcgen::generate_simple_self_signed([ADDRESS.ip().to_string()]).unwrap());
+
+/// Returns an unsigned token with the claims that a server checks before its review.
+pub(super) fn token() -> String {
+    let claims = json!({"iss": "mock", "aud": AUDIENCE, "exp": u32::MAX});
+    format!("e30.{}.c2ln", BASE64_URL_SAFE_NO_PAD.encode(claims.to_string()))
+}
+
+pub(super) fn server_settings() -> Value {
+    json!({"kubernetes": {
+        "host": format!("https://{ADDRESS}"), "ca_cert": CERTIFICATE.cert.pem(),
+        "service_account_jwt": token(),
+        "namespace": "lictor", "operator_service_account": "lictor/operator",
+    }})
+}
+
+/// The server ends with its machine.
+pub(super) fn start(machine: &Machine) {
+    let key = PrivatePkcs8KeyDer::from(CERTIFICATE.signing_key.serialize_der());
+    let config = ServerConfig::builder_with_provider(lictor_api::tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![CERTIFICATE.cert.der().clone()], key.into());
+    let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
+    let listener = machine.local().run(TcpListener::bind(ADDRESS)).unwrap();
+    let roots = machine.dir().join(ROOTS_FILE);
+    machine.local().spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (handshake, roots) = (acceptor.accept(stream), roots.clone());
+            tokio::spawn(async move {
+                let stream = TokioIo::new(handshake.await?);
+                let service = service_fn(|request| respond(request, &roots));
+                anyhow::Ok(http1::Builder::new().serve_connection(stream, service).await?)
+            });
+        }
+    });
+}
+
+async fn respond(
+    request: Request<Incoming>,
+    roots: &Path,
+) -> anyhow::Result<Response<Full<Bytes>>> {
+    let (head, body) = request.into_parts();
+    if head.method == Method::GET {
+        // No operator has written a checkpoint, and the servers can do without a watch.
+        let is_list = head.uri.path().ends_with("/configmaps");
+        let (code, reason) = if is_list { (403, "Forbidden") } else { (404, "NotFound") };
+        let status = json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason});
+        return Ok(Response::builder().status(code).body(status.to_string().into())?);
+    }
+    let mut object: Value = serde_json::from_slice(&body.collect().await?.to_bytes())?;
+    if let Some(pem) = object["data"]["roots.pem"].as_str() {
+        // The sidecar must never read half a file.
+        fs::write(roots.with_extension("new"), pem)?;
+        fs::rename(roots.with_extension("new"), roots)?;
+    } else if object["kind"] == "TokenReview" {
+        let user = json!({
+            "username": format!("system:serviceaccount:{NAMESPACE}:{POD_NAME}"),
+            "extra": {
+                "authentication.kubernetes.io/pod-name": [POD_NAME],
+                "authentication.kubernetes.io/pod-uid": [POD_NAME],
+            },
+        });
+        object["status"] = json!({"authenticated": true, "audiences": [AUDIENCE], "user": user});
+    }
+    Ok(Response::new(object.to_string().into()))
+}

@@ -1,0 +1,199 @@
+//! Plays Kubernetes and the operator for [`Caller::Pod`], which has a transparent proxy.
+//!
+//! The pod calls Kubernetes Services whose endpoints are the primary's instances. Each service has
+//! one Service for all instances and one for each version.
+
+use std::{
+    fs,
+    net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
+};
+
+use harness::{Machine, binary::binary};
+use lictor_api::{
+    mesh::v1,
+    types::{
+        gateway_api::{
+            BackendReference, Encoded, ObjectName, Record, RecordChanges, RecordKey, RecordKind,
+            RecordUpdate, RouteRecord, RouteRule, ServiceParent,
+        },
+        kubernetes::PortProtocol,
+    },
+};
+use serde_json::{Value, json};
+
+use super::{
+    api_server, catalog,
+    deployment::{Deployment, put},
+    model::Model,
+    registration::Registration,
+    topology::{Caller, Dc, Instance, Node, Part, Protocol, Service, Version},
+};
+use crate::federation::wait_for;
+
+pub(super) const CLUSTER: &str = "east";
+pub(super) const NAMESPACE: &str = "prod";
+/// Also the pod's UID and ServiceAccount.
+pub(super) const POD_NAME: &str = "cart";
+/// Only the connections from this address are redirected, and so the sidecar's are not.
+pub(super) const SOURCE_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+pub(super) const ROOTS_FILE: &str = "pod-roots.pem";
+const PORT: u16 = 80;
+const VERSIONS: [Version; 2] = [Version::V1, Version::V2];
+
+pub(super) fn address_of(service: Service) -> SocketAddr {
+    (cluster_ip(service, None), PORT).into()
+}
+
+fn cluster_ip(service: Service, version: Option<Version>) -> Ipv4Addr {
+    Ipv4Addr::new(10, 96, service as u8, version.map_or(1, |it| 2 + it as u8))
+}
+
+fn service_name(service: Service, version: Option<Version>) -> ObjectName {
+    let suffix = version.map(|it| format!("-{}", it.name())).unwrap_or_default();
+    let name = format!("{service:?}{suffix}").to_lowercase();
+    ObjectName { namespace: NAMESPACE.to_owned(), name }
+}
+
+pub(super) fn route_name(service: Service) -> String {
+    format!("{}-canary", service_name(service, None).name)
+}
+
+/// Registers the pod with an identity, but without an instance, and redirects its connections.
+pub(super) fn register(mesh: &Deployment) {
+    let machine = mesh.machine(Node::Callers(Dc::Dc1));
+    let proxy = Registration::of(Part::POD);
+    let request = json!({
+        "Node": "worker", "Address": machine.address(),
+        "NodeMeta": {"synthetic-node": "true", "k8s-cluster": CLUSTER},
+        "Service": {
+            "ID": proxy.id, "Service": format!("{}-sidecar-proxy", proxy.service),
+            "Kind": "connect-proxy", "Port": proxy.public_port(),
+            "Meta": {
+                "managed-by": "lictor-operator", "pod-uid": POD_NAME, "pod-name": POD_NAME,
+                "k8s-namespace": NAMESPACE, "k8s-cluster": CLUSTER,
+            },
+            "Proxy": {
+                "DestinationServiceName": proxy.service, "Mode": "transparent",
+                "Config": {"lictor_pod": {"transparent": true, "node": "worker"}},
+            },
+        },
+    });
+    let claim = format!("/v1/internal/claims/{}", proxy.service);
+    put(machine, &claim, &json!({"Namespace": NAMESPACE}));
+    put(machine, "/v1/catalog/register", &request);
+    let output = machine.sh(&format!(
+        "ip route add local 10.96.0.0/16 dev lo && nft 'add table ip pod; \
+         add chain ip pod output {{ type nat hook output priority -100; }}; \
+         add rule ip pod output ip saddr {SOURCE_ADDRESS} ip daddr 10.96.0.0/16 tcp dport {PORT} \
+         redirect to :15001'"
+    ));
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Also writes the pod's token.
+pub(super) fn sidecar_command(mesh: &Deployment) -> String {
+    let directory = mesh.machine(Node::Callers(Dc::Dc1)).dir();
+    let [roots, token_file] = [ROOTS_FILE, "pod.token"].map(|it| directory.join(it));
+    fs::write(&token_file, api_server::token()).unwrap();
+    let servers =
+        Dc::Dc1.servers().map(|it| format!("https://{}:8503", mesh.machine(it).address()));
+    format!(
+        "'{}' --server {} --server-name server.dc1.consul --roots-file '{}' --token-file '{}' \
+         --service {POD_NAME}",
+        binary("lictor-sidecar").display(),
+        servers.join(","),
+        roots.display(),
+        token_file.display()
+    )
+}
+
+/// Updates the endpoints after an operation. An instance becomes ready only after its checks pass.
+pub(super) fn follow_health(mesh: &Deployment, before: &Model, after: &Model) {
+    let instances = Caller::Pod.upstreams().flat_map(|(service, dc)| service.instances(dc));
+    let state = |model: &Model, it: Instance| (model.instances.contains(&it), model.is_healthy(it));
+    let changed = Vec::from_iter(instances.filter(|it| state(before, *it) != state(after, *it)));
+    if changed.iter().any(|it| after.is_healthy(*it)) {
+        wait_for("passing checks", || catalog::compare(mesh, after));
+    }
+    if !changed.is_empty() {
+        write_services(mesh, after);
+    }
+}
+
+pub(super) fn write_services(mesh: &Deployment, model: &Model) {
+    let mut updated = Vec::new();
+    for (service, dc) in Caller::Pod.upstreams() {
+        for version in [None].into_iter().chain(VERSIONS.map(Some)) {
+            let selected = service.instances(dc).into_iter();
+            let (present, absent): (Vec<_>, Vec<_>) = selected
+                .filter(|it| version.is_none_or(|version| version == it.version()))
+                .partition(|it| model.instances.contains(it));
+            let slice = |it: Instance| endpoint_slice(mesh.machine(it.node()), model, it);
+            let route = json!({
+                "Namespace": NAMESPACE, "Name": service_name(service, version).name,
+                "MeshService": if version.is_none() { service.name() } else { "" },
+                "ClusterIPs": [cluster_ip(service, version)], "Ports": [{"Port": PORT}],
+                "Slices": Value::from_iter(present.into_iter().map(slice)),
+            });
+            let removed = Vec::from_iter(absent.iter().map(Instance::to_string));
+            updated.push(json!({"Route": route, "RemovedSlices": removed}));
+        }
+    }
+    let changes = json!({"Cluster": CLUSTER, "Updated": updated});
+    put(mesh.server(model, Dc::Dc1), "/v1/internal/service-routes", &changes);
+}
+
+/// Each instance has its own target port, and therefore its own slice.
+fn endpoint_slice(machine: &Machine, model: &Model, instance: Instance) -> Value {
+    let proxy = json!({
+        "Service": instance.0.name(), "Address": machine.address(), "DefaultPort": instance.port(),
+        "Port": Registration::of(Part::Sidecar(instance)).public_port(),
+    });
+    let state = if model.is_healthy(instance) { "ready" } else { "not-ready" };
+    json!({
+        "Name": instance.to_string(), "Ports": [{"Port": instance.port()}],
+        "Endpoints": [{"Address": machine.address(), "State": state, "Proxies": [proxy]}],
+    })
+}
+
+/// Stores or removes the HTTPRoute or GRPCRoute of a service.
+pub(super) fn write_route(mesh: &Deployment, model: &Model, service: Service) {
+    let (kind, protocol) = match service.protocol() {
+        Protocol::Grpc => (RecordKind::GrpcRoute, PortProtocol::Grpc),
+        _ => (RecordKind::HttpRoute, PortProtocol::Http),
+    };
+    let name = ObjectName { namespace: NAMESPACE.to_owned(), name: route_name(service) };
+    let key = RecordKey { kind, name };
+    let mut changes = RecordChanges { cluster: CLUSTER.to_owned(), ..RecordChanges::default() };
+    match model.config.attached_routes.get(&service) {
+        Some(percent) => {
+            let record = Arc::new(Record::Route(route_record(service, protocol, *percent)));
+            changes.updated.push(RecordUpdate { key, digest: percent.to_string(), record });
+        }
+        None => changes.removed.push(key),
+    }
+    put(mesh.server(model, Dc::Dc1), "/v1/internal/gateway-records", &json!(changes));
+}
+
+fn route_record(service: Service, protocol: PortProtocol, percent: u8) -> RouteRecord {
+    let backends = VERSIONS.map(|it| BackendReference {
+        service: service_name(service, Some(it)),
+        port: PORT,
+        protocol,
+    });
+    let split = |(backend, weight): (&BackendReference, u8)| v1::GatewaySplit {
+        backend: backend.id(),
+        weight: weight.into(),
+        ..<_>::default()
+    };
+    let splits = backends.iter().zip([percent, 100 - percent]).map(split).collect();
+    let name = format!("{}.{NAMESPACE}/1", route_name(service));
+    let actions = Encoded(v1::GatewayRoute { name, splits, ..<_>::default() });
+    RouteRecord {
+        rules: vec![RouteRule { matches: vec![Encoded::default()], actions }],
+        backends: backends.into(),
+        services: vec![ServiceParent { service: service_name(service, None), port: PORT }],
+        ..RouteRecord::default()
+    }
+}
