@@ -106,6 +106,7 @@ gatewayAPI: {maxReplicas: 6}
     let (settings, render) = gateway_settings(&helm(), values);
     let expected = json!({
         "enabled": true,
+        "meshRoutes": true,
         "classNames": ["lictor", "consul"],
         "replicas": 2,
         "minReplicas": 2,

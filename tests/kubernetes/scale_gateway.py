@@ -8,17 +8,13 @@ import collections
 import contextlib
 import http.client
 import itertools
-import json
-import math
-import signal
 import sys
 import threading
 import time
 from collections.abc import Iterator
-from pathlib import Path
-from typing import Any
 
 from api import in_parallel, merge, request, until
+from measuring import Json, get, percentiles, report_memory, run_in_namespace
 
 MODE, ROUTE_COUNT = sys.argv[2], int(sys.argv[3])
 NAMESPACE = "lictor-scale-gateway"
@@ -34,13 +30,6 @@ CORE = f"/api/v1/namespaces/{NAMESPACE}"
 GATEWAYS = f"/apis/{API_VERSION}/namespaces/{NAMESPACE}/gateways"
 ROUTES = f"/apis/{API_VERSION}/namespaces/{NAMESPACE}/httproutes"
 INTENTIONS = f"/apis/consul.hashicorp.com/v1alpha1/namespaces/{NAMESPACE}/serviceintentions"
-
-Json = dict[str, Any]
-
-
-def get(path: str) -> Json:
-    result: Json = json.loads(request("GET", path))
-    return result
 
 
 def host_and_path(route: int) -> tuple[str, str]:
@@ -180,35 +169,7 @@ def change_routes(address: str) -> tuple[list[float], list[float]]:
     return writes, delays
 
 
-def percentiles(seconds: list[float]) -> str:
-    p50, p99 = (1000 * sorted(seconds)[math.ceil(len(seconds) * share) - 1] for share in (0.5, 0.99))
-    return f"p50 {p50:.0f} ms, p99 {p99:.0f} ms"
-
-
-def memory(container_id: str) -> str:
-    """Describes the memory of a container's first process. The kubelet's statistics lag and have no peak."""
-    for process in sorted(Path("/proc").glob("[0-9]*"), key=lambda path: int(path.name)):
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            if container_id in (process / "cgroup").read_text():
-                fields = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
-                resident, anonymous, peak = (int(fields[key].split()[0]) / 1024 for key in ("VmRSS", "RssAnon", "VmHWM"))
-                return f"{resident:.1f} MiB resident, {anonymous:.1f} MiB anonymous, peak {peak:.1f} MiB resident"
-    sys.exit(f"container {container_id} has no process")
-
-
-def report_memory(namespace: str, label: str) -> None:
-    pods = get(f"/api/v1/namespaces/{namespace}/pods?labelSelector={label}")["items"]
-    if not pods:
-        sys.exit(f"no pod in {namespace} has the label {label}")
-    for pod in pods:
-        container = pod["status"]["containerStatuses"][0]
-        usage = memory(container["containerID"].partition("://")[2])
-        print(f"{pod['metadata']['name']}: {usage}, {container['restartCount']} restarts")
-
-
 def measure() -> None:
-    roots = f"{CORE}/configmaps/lictor-roots"
-    until("the namespace has the roots", 30, lambda: "roots.pem" in request("GET", roots, accept=(404,)))
     create_backend()
     address = create_gateway()
     create_routes(address)
@@ -224,22 +185,5 @@ def measure() -> None:
         sys.exit(f"failed requests: {failures}")
 
 
-def delete_namespace() -> None:
-    request("DELETE", CORE)
-    query = f"/api/v1/namespaces?fieldSelector=metadata.name={NAMESPACE}"
-    until("the namespace is gone", 180, lambda: not get(query)["items"], pause=0.5)
-
-
-def main() -> None:
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
-    request("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE}})
-    try:
-        measure()
-    finally:
-        sys.stdout.flush()
-        # A signal may have interrupted a request, so the cleanup needs the connection of another thread.
-        in_parallel(lambda _: delete_namespace(), [None])
-
-
 if __name__ == "__main__":
-    main()
+    run_in_namespace(NAMESPACE, measure)

@@ -424,6 +424,7 @@ data:
           "10.0.0.0/8"
         ],
         "maxReplicas": 8,
+        "meshRoutes": true,
         "minReplicas": 1,
         "nodeSelector": {
           "pool": "1"
@@ -1850,7 +1851,7 @@ spec:
         team: "platform"
         tier: "1"
       annotations:
-        lictor.dev/config-checksum: c587d59a52b25c77c30cfe6d1a8e09cf309e6f1ba2ff51202d4e907822509091
+        lictor.dev/config-checksum: 7497bf07837eff62f6dca117caf17c920cde05f48d59cb0ffce3703c6488af56
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
         prometheus.io/path: /metrics

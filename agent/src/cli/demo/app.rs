@@ -11,7 +11,7 @@ use http::{Request, Response, StatusCode, Uri, header::HOST};
 use http_body_util::{BodyExt, Empty, Full, Limited};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use lictor_api::error::chain;
+use lictor_api::{error::chain, resolve::lookup_with_port};
 use lictor_cli::{Subcommand, output};
 use lictor_runtime::{
     Tasks,
@@ -168,11 +168,13 @@ pub(super) async fn fetch(uri: &Uri) -> anyhow::Result<(StatusCode, String)> {
 }
 
 async fn fetch_without_timeout(uri: &Uri) -> anyhow::Result<(StatusCode, String)> {
-    let authority = uri.authority().context("the URL has no host")?.as_str();
-    let stream = TcpStream::connect(authority).await?;
+    let authority = uri.authority().context("the URL has no host")?;
+    let addresses = lookup_with_port(authority.host(), authority.port_u16().unwrap_or(80)).await?;
+    let stream = TcpStream::connect(&*addresses).await?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::get(uri.path()).header(HOST, authority).body(Empty::<Bytes>::new())?;
+    let request =
+        Request::get(uri.path()).header(HOST, authority.as_str()).body(Empty::<Bytes>::new())?;
     let exchange = async {
         let response = sender.send_request(request).await?;
         let status = response.status();

@@ -144,6 +144,10 @@ pub(super) fn route_findings(facts: &ExplainFacts) -> Vec<Finding> {
         }
         findings.extend(is_routed.then(|| route_finding(route, facts.has_request)));
         if route.redirect_status > 0 {
+            let is_unreached = all_splits(explanation).next().is_none();
+            if let Some(finding) = findings.last_mut().filter(|_| is_unreached) {
+                finding.verdict = Verdict::Warning;
+            }
             continue;
         }
         findings.extend(route.splits.iter().map(|split| match split.error_status {
