@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use lictor_api::types::gateway_api::{ObjectName, Record, RecordKey};
 
 use crate::{
-    conditions::{IGNORED_BY_CALLERS, PARTIALLY_INVALID, UNSUPPORTED_FIELD},
+    conditions::{IGNORED_BY_CALLERS, NO_WEIGHTED_BACKEND, PARTIALLY_INVALID, UNSUPPORTED_FIELD},
     inputs::ObjectMap,
     objects::{Condition, GatewayClassStatus, GatewayStatus, RouteParentStatus},
     workload::WorkloadSpec,
@@ -37,7 +37,7 @@ impl Outputs {
     pub fn unhealthy_objects(&self) -> impl Iterator<Item = String> {
         let is_problem = |it: &&Condition| {
             it.status == "False"
-                || [PARTIALLY_INVALID, UNSUPPORTED_FIELD, IGNORED_BY_CALLERS]
+                || [PARTIALLY_INVALID, UNSUPPORTED_FIELD, IGNORED_BY_CALLERS, NO_WEIGHTED_BACKEND]
                     .contains(&it.r#type.as_str())
         };
         let gateways =

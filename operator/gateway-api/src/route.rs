@@ -87,6 +87,17 @@ impl Route {
         })
     }
 
+    /// The specification permits such a rule, so this is only a warning.
+    pub(super) fn zero_weights(&self) -> Option<Problem> {
+        let index = self.rules.iter().position(|rule| {
+            let splits = rule.template.as_ref().map_or(&[][..], |it| &it.actions.0.splits);
+            !splits.is_empty() && splits.iter().all(|split| split.weight == 0)
+        })?;
+        let message =
+            format!("Rule {}: all weights are 0, so every call fails: raise a weight", index + 1);
+        Some(Problem::new("ZeroWeights", message))
+    }
+
     pub(super) fn reference(&self) -> ObjectReference {
         ObjectReference {
             api_version: Some(self.api_version.clone()),

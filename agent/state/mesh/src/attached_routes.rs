@@ -3,9 +3,6 @@
 //! On a port with such routes, requests skip the routers and splitters of the Service and of its
 //! backends. The resolvers of the backends still apply.
 
-mod backend;
-pub mod report;
-
 use std::collections::BTreeMap;
 
 use lictor_api::{
@@ -22,7 +19,6 @@ use lictor_core::state::{
     service_route::{RouteKey, StoredRoute},
 };
 
-pub(crate) use self::backend::resolve_targets;
 use crate::gateway::{kubernetes::expand_rules, sort_by_precedence};
 
 /// The routes of one port for one caller, oldest first. All of them are in one namespace.

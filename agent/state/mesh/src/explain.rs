@@ -40,13 +40,16 @@ use lictor_rules::{HeaderEditor, InvalidRule, MatchList, PrefixRewrite, shadowin
 use self::{
     attached::explain_attached_routes,
     caller_mode::{is_query, registered_mode},
+    conditions::describe_conditions,
     gateway_stage::{ClientRequest, explain_gateway},
     header_changes::change_headers,
     hops::{GatewayPath, PathFinder},
     service_backends::{count_identity_only_pods, explain_outside_backend},
 };
 pub(crate) use self::{
-    caller_mode::upstream_service, conditions::describe_conditions, gateway_view::percent,
+    attached::{describe_match, resolve_targets},
+    caller_mode::upstream_service,
+    gateway_view::percent,
 };
 pub use self::{
     decision::{Traffic, explain_decision},

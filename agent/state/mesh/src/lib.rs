@@ -6,7 +6,8 @@
 
 #![forbid(unsafe_code)]
 
-pub mod attached_routes;
+pub mod attached_report;
+mod attached_routes;
 pub mod central;
 pub mod chain;
 pub mod empty_targets;

@@ -180,6 +180,7 @@ export function authorizationFindings(routing: RouteExplanation | undefined, cal
     const target = activeTarget(split);
     if (!target) return [];
     const { Service: service, Datacenter: datacenter } = target;
+    if (split.IsOutsideMesh && target.Healthy === 0) return [];
     if (split.IsOutsideMesh) return [finding('ok', 'intention', `${service} has no pod in the mesh, so no intention or mTLS applies`)];
     let intention = finding('unknown', 'intention', `the token lacks intention:read on ${service}`);
     if (split.Decision) intention = decisionFinding(split.Decision, call, service, onDenial);

@@ -7,7 +7,8 @@ use lictor_validation::quote;
 
 use crate::{
     conditions::{
-        ACCEPTED, Conditions, INSECURE_CORS, PARTIALLY_INVALID, RESOLVED_REFS, UNSUPPORTED_FIELD,
+        ACCEPTED, Conditions, INSECURE_CORS, NO_WEIGHTED_BACKEND, PARTIALLY_INVALID, RESOLVED_REFS,
+        UNSUPPORTED_FIELD,
     },
     gateway::ManagedGateway,
     hostnames::intersect,
@@ -110,6 +111,7 @@ pub(super) fn route_conditions(
     if rejection.is_none() {
         conditions.warn(PARTIALLY_INVALID, route.dropped_rules.as_ref());
         conditions.warn(INSECURE_CORS, route.insecure_cors().as_ref());
+        conditions.warn(NO_WEIGHTED_BACKEND, route.zero_weights().as_ref());
     }
     conditions.warn(UNSUPPORTED_FIELD, skipped);
     conditions

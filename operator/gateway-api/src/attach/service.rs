@@ -243,7 +243,7 @@ fn describe_callers(conflicts: &RouteConflicts) -> Option<Problem> {
             "ExplicitUpstream",
             &conflicts.upstream_callers,
             "the explicit upstreams of",
-            "call the Service's name from a transparent pod",
+            "remove them, and call the Service's name from a transparent pod",
         ),
         ("OldSidecar", &*conflicts.old_sidecars, "the old sidecars of", "restart these pods"),
     ];

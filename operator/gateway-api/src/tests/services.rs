@@ -50,7 +50,22 @@ fn reference_selects_only_http_ports() {
 }
 
 #[test]
-fn status_names_the_ports_that_are_left_alone() {
+fn rule_without_any_weight_is_reported() {
+    for (weight, problems) in [(0, 1), (1, 0)] {
+        let mut cluster = mesh("{port: 80}");
+        let backends = format!(
+            "{{name: web, port: 80, weight: 0}}, {{name: api, port: 80, weight: {weight}}}"
+        );
+        let spec = format!("{}, rules: [{{backendRefs: [{backends}]}}]", on_api(""));
+        cluster.add_route(HttpRoute, "canary", &spec);
+        let outputs = cluster.translate();
+        let unhealthy = outputs.unhealthy_objects().filter(|it| it.contains("ZeroWeights"));
+        assert_eq!(unhealthy.count(), problems);
+    }
+}
+
+#[test]
+fn status_names_the_ports_without_the_route() {
     let mut cluster = mesh("{name: http, port: 80}, {name: db, port: 7000}");
     cluster.add_web_route(HttpRoute, "canary", &on_api(""));
     let expected =

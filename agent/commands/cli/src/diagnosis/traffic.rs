@@ -182,8 +182,8 @@ fn describe_reason(row: &TrafficRow, reason: &str) -> String {
             "the call ended before any response"
         }
         Some(Class::NoEndpoints) => "no healthy instance",
-        Some(Class::NoRoute) => "no route of the gateway matches",
-        Some(Class::InvalidRoute) => "the gateway cannot serve the route",
+        Some(Class::NoRoute) => "no route matches the request",
+        Some(Class::InvalidRoute) => "the route is invalid, or has no usable backend",
         Some(Class::ConnectFailed) => "the destination's sidecar is unreachable",
         Some(Class::HandshakeFailed | Class::IdentityRefused) => "mTLS failed",
         Some(Class::DialFailed) => {

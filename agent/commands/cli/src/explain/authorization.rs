@@ -26,6 +26,7 @@ pub(super) fn authorization_findings(facts: &ExplainFacts) -> Vec<Finding> {
         let service = &target.service;
         let is_own = service.eq_ignore_ascii_case(&facts.destination.name);
         let intention = match &split.decision {
+            _ if split.is_outside_mesh && target.healthy == Some(0) => None,
             _ if split.is_outside_mesh => {
                 let text =
                     format!("{service} has no pod in the mesh, so no intention or mTLS applies");

@@ -45,7 +45,11 @@ pub(super) fn destination_rows(facts: &ExplainFacts) -> impl Iterator<Item = &Tr
     let explanation = facts.explanation().filter(|_| facts.has_request);
     let requested = explanation.and_then(|explanation| explanation.routes.first());
     let rows = facts.traffic_rows().iter().filter(move |row| !is_other_upstream(facts, row));
+    let matches_no_rule =
+        explanation.is_some_and(|it| it.attached.is_some() && it.routes.is_empty());
     rows.filter(move |row| match requested {
+        None if matches_no_rule => is_dialed(facts, row) && has_only_unmatched_calls(row),
+        Some(_) if facts.gateway().is_none() && has_only_unmatched_calls(row) => false,
         None => is_dialed(facts, row) || facts.is_destination(&row.destination),
         Some(_) if row.route.is_empty() => serving_split(facts, row).is_some(),
         Some(_) if is_target_down(facts, row) => serving_split(facts, row).is_some(),
@@ -76,6 +80,11 @@ fn is_other_upstream(facts: &ExplainFacts, row: &TrafficRow) -> bool {
 /// The routes of API gateways and Kubernetes Services label their calls with `ROUTE/RULE`.
 fn has_gateway_route(row: &TrafficRow) -> bool {
     row.route.contains('/')
+}
+
+fn has_only_unmatched_calls(row: &TrafficRow) -> bool {
+    let failures = &row.total.failures;
+    !failures.is_empty() && failures.iter().all(|it| it.reason == Class::NoRoute.as_str())
 }
 
 fn is_local_destination(facts: &ExplainFacts, row: &TrafficRow) -> bool {
@@ -126,7 +135,27 @@ pub(super) fn is_retired(facts: &ExplainFacts, row: &TrafficRow) -> bool {
         && serving_split(facts, row).is_none()
 }
 
+/// Returns whether the routes of a Kubernetes Service still reject the calls of `row`, or `None` if
+/// the failure has another cause. Such calls have no target.
+fn is_still_rejected(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<bool> {
+    let is_own = facts.gateway().is_none() && is_source_row(facts, row);
+    let explanation = facts.explanation().filter(|it| is_own && !it.is_truncated)?;
+    let mut routes = explanation.routes.iter();
+    match Class::parse(reason)? {
+        Class::NoRoute => {
+            Some(explanation.attached.is_some() && routes.all(|it| !it.conditions.is_empty()))
+        }
+        Class::InvalidRoute => Some(routes.any(|route| {
+            route.name == row.route && route.splits.iter().any(|split| split.error_status > 0)
+        })),
+        _ => None,
+    }
+}
+
 pub(super) fn relevance(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Relevance {
+    if let Some(is_rejected) = is_still_rejected(facts, row, reason) {
+        return if is_rejected { Relevance::Current } else { Relevance::Outdated };
+    }
     if is_retired(facts, row) {
         return Relevance::Outdated;
     }

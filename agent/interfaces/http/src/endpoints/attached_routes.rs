@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use lictor_core::state::{State, Topic, WatchSet};
-use lictor_mesh::{attached_routes::report::report_routes, inspection::Inspection};
+use lictor_mesh::{attached_report::report_routes, inspection::Inspection};
 use lictor_runtime::pool;
 
 use super::{Context, HttpError, Request, Response};

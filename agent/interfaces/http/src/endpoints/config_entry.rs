@@ -25,7 +25,7 @@ use lictor_core::{
 };
 use lictor_filter::Filter;
 use lictor_mesh::{
-    attached_routes, gateway, inspection::Inspection, intention, security, validation,
+    attached_report, gateway, inspection::Inspection, intention, security, validation,
 };
 use lictor_runtime::pool;
 use tokio::task;
@@ -192,7 +192,7 @@ pub(super) async fn list_unapplied(cx: Context, request: Request) -> Result<Resp
         report.entries.extend(
             readable.iter().filter_map(|it| validation::ignored_by_gateway(inspection, it)),
         );
-        report.entries.extend(attached_routes::report::overridden_entries(inspection));
+        report.entries.extend(attached_report::overridden_entries(inspection));
         report
     })
     .await;

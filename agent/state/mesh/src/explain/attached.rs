@@ -1,12 +1,14 @@
 //! Explains the routes that are attached to the Kubernetes Service of a destination.
 
+mod backend;
+
 use std::collections::BTreeMap;
 
 use http::{header::HOST, request::Parts};
 use lictor_api::{
     ServiceName,
     contract::{META_K8S_CLUSTER, META_K8S_NAMESPACE},
-    mesh::v1,
+    mesh::v1::{self, text_match::Comparison},
     names::fold,
     types::{
         attached_route::AttachedExplanation,
@@ -25,14 +27,13 @@ use lictor_rules::{
     gateway::{Route, RouteMatches},
 };
 
+pub(crate) use self::backend::resolve_targets;
 use super::{
     RouteExplainer, RouteQuery, apply_gateway_settings, describe_conditions,
     header_changes::change_headers, hide_added_headers, percent,
 };
 use crate::{
-    attached_routes::{
-        PortRoutes, backend_id, backend_port, redirect_status, resolve_targets, routes_by_port,
-    },
+    attached_routes::{PortRoutes, backend_id, backend_port, redirect_status, routes_by_port},
     routing::service_key,
 };
 
@@ -152,7 +153,7 @@ fn explain_route(
 ) -> Result<ExplainedRoute, InvalidRule> {
     let mut explained = ExplainedRoute {
         name: route.name.clone(),
-        conditions: describe_conditions(route.r#match.as_ref()),
+        conditions: describe_match(route.r#match.as_ref()),
         redirect_status: redirect_status(route),
         ..ExplainedRoute::default()
     };
@@ -178,6 +179,14 @@ fn explain_route(
         explained.splits.push(invalid());
     }
     Ok(explained)
+}
+
+/// Returns an empty text for the prefix `/`, which the API server adds to a rule without matches.
+pub(crate) fn describe_match(conditions: Option<&v1::HttpMatch>) -> String {
+    let mut conditions = conditions.cloned().unwrap_or_default();
+    let root = Some(Comparison::Prefix("/".to_owned()));
+    conditions.path.take_if(|path| path.comparison == root);
+    describe_conditions(Some(&conditions))
 }
 
 fn explain_backend(

@@ -21,9 +21,7 @@ use super::{
     unknown_parents::unknown_parents,
     warnings::unapplied_settings,
 };
-use crate::{
-    attached_routes::report::overridden_entries, inspection::Inspection, security::stored,
-};
+use crate::{attached_report::overridden_entries, inspection::Inspection, security::stored};
 
 /// Returns the warning for a write of `entry` that has passed validation, as one line of printable
 /// ASCII. It covers unapplied settings and likely mistakes. The state may or may not include the

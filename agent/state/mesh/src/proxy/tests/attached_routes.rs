@@ -27,7 +27,7 @@ use super::{
     *,
 };
 use crate::{
-    attached_routes::report::{overridden_entries, report_routes},
+    attached_report::{overridden_entries, report_routes},
     explain::{Resolution, RouteQuery, explain_routes},
     inspection::Inspection,
     intention::DefaultPolicies,

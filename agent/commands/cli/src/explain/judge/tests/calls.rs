@@ -105,6 +105,32 @@ fn failures_that_the_configuration_has_fixed_count_only_if_they_continue() {
 }
 
 #[test]
+fn rejections_by_attached_routes_are_compared_with_the_current_rules() {
+    let rule = |conditions, split| json!({"Name": "db.shop/1", "Conditions": conditions, "Splits": [split]});
+    let (all, some) = (rule("", healthy_split()), rule("method is PUT", healthy_split()));
+    let invalid = rule("", json!({"Percent": 100, "ErrorStatus": 500}));
+    let failure = |reason, route: &str| with(row("web", reason, 100), "Route", json!(route));
+    let (unmatched, rejected) = (failure("no_route", ""), failure("invalid_route", "db.shop/1"));
+    for (rules, has_request, row, expected) in [
+        (json!([some]), false, &unmatched, Some(Verdict::Broken)),
+        (json!([some, all]), false, &unmatched, Some(Verdict::Warning)),
+        (json!([some]), true, &unmatched, None),
+        (json!([]), true, &unmatched, Some(Verdict::Broken)),
+        (json!([]), true, &failure("request_timeout", "db.shop/1"), None),
+        (json!([invalid]), false, &rejected, Some(Verdict::Broken)),
+        (json!([all]), false, &rejected, Some(Verdict::Warning)),
+    ] {
+        let mut facts = healthy_facts();
+        observe(&mut facts, healthy_split(), std::slice::from_ref(row));
+        let routing = json!({"Protocol": "http", "Routes": rules, "Attached": {}});
+        (facts.routing, facts.has_request) = (Ok(Some(from_json(routing))), has_request);
+        let findings = evaluate_facts(&facts).into_iter();
+        let traffic = findings.filter(|it| it.subject == "traffic" && it.verdict > Verdict::Ok);
+        assert_eq!(traffic.map(|it| it.verdict).max(), expected, "{rules} {has_request} {row}");
+    }
+}
+
+#[test]
 fn denials_that_the_configuration_does_not_show_are_broken() {
     let external = [row("web", "external_denied", 100)];
     assert_eq!(verdict(healthy_split(), &external, false), Verdict::Broken);

@@ -11,8 +11,8 @@ use lictor_core::state::{
     service_route::{RouteKey, StoredRoute},
 };
 
-use super::service_name;
 use crate::{
+    attached_routes::service_name,
     chain::{self, Location},
     proxy::service_route::{CallerLocation, PortRoute, RouteOptions, index_by_address},
     routing::{SubsetFilter, targets_in_failover_order},

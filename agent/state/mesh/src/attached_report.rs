@@ -19,9 +19,9 @@ use lictor_core::{
     state::{State, attached_route::AttachedRecord, service_route::RouteKey},
 };
 
-use super::{backend_port, redirect_status, resolve_targets};
 use crate::{
-    explain::{describe_conditions, percent, upstream_service},
+    attached_routes::{backend_port, redirect_status},
+    explain::{describe_match, percent, resolve_targets, upstream_service},
     inspection::Inspection,
     routing::has_chain,
 };
@@ -193,7 +193,7 @@ fn describe_rule(route: &RouteRecord, rule: &RouteRule) -> AttachedRule {
     });
     AttachedRule {
         name: actions.name.clone(),
-        matches: rule.matches.iter().map(|it| describe_conditions(Some(&it.0))).collect(),
+        matches: rule.matches.iter().map(|it| describe_match(Some(&it.0))).collect(),
         redirect_status: redirect_status(actions),
         backends: backends.collect(),
     }
