@@ -127,6 +127,8 @@ impl Command {
             serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
         let mut findings = Vec::<Finding>::deserialize(&report["Findings"]).unwrap();
         findings.retain(|it| it.verdict != Verdict::Ok && !HOST_SUBJECTS.contains(&&*it.subject));
+        // Unlike the operator, the test writes no checkpoint.
+        findings.retain(|it| !it.text.contains("lictor-checkpoint is missing"));
         findings
     }
 }
