@@ -14,7 +14,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from api import in_parallel, merge, request, until
-from measuring import Json, first_process, get, memory, percentiles, report_memory, run_in_namespace
+from measuring import (
+    Json,
+    first_process,
+    get,
+    memory,
+    percentiles,
+    report_memory,
+    run_in_namespace,
+)
 
 ROUTE_COUNT = int(sys.argv[2])
 NAMESPACE = "lictor-scale-routes"
