@@ -196,12 +196,10 @@ impl Operation {
             }
             SetAdminRoute(it, to) if is_http(it) => set(&mut model.config.admin_routes, it, to),
             SetAttachedRoute(it, percent)
-                if Caller::Pod.upstreams().any(|(own, _)| own == it) && percent <= Some(100) =>
+                if it.has_kubernetes_service() && percent <= Some(100) =>
             {
                 set(&mut model.config.attached_routes, it, percent);
             }
-            // The pod has no ACL token and no saved state.
-            RotateToken(Part::POD, _) | RestartWithoutServers(Part::POD) => return None,
             SetExposed(Service::Db, _) if model.is_certificate_expired => return None,
             SetExposed(it, is_exposed) => include(&mut model.config.unexposed, it, !is_exposed),
             SetLegacyLinked(is_linked) => model.config.is_legacy_linked = is_linked,
@@ -232,10 +230,7 @@ impl Operation {
                 model.revocations += usize::from(model.is_revoked(it));
             }
             RotateToken(it, revokes)
-                if model.faults.is_empty()
-                    && it.is_proxy()
-                    && !it.is_envoy()
-                    && can_disturb(model, it) =>
+                if is_agent_proxy_without_faults(model, it) && !it.is_envoy() =>
             {
                 model.revocations += usize::from(revokes);
             }
@@ -251,9 +246,7 @@ impl Operation {
             Repair(it) => _ = model.faults.remove(&it),
             Restart(it) if it.node().is_some() && can_disturb(model, it) => {}
             RestartWithoutServers(it)
-                if it.is_proxy()
-                    && model.faults.is_empty()
-                    && can_disturb(model, it)
+                if is_agent_proxy_without_faults(model, it)
                     && Registration::of(it).public_port().is_some() => {}
             UpgradeAgent(it) if can_disturb(model, Part::Agent(it)) => {}
             _ => return None,
@@ -342,6 +335,11 @@ fn reconnect(dc: Dc) -> (Part, Fault) {
 fn is_intact(model: &Model, instance: Instance) -> bool {
     let works = |part| model.is_passing(part) && !model.has_fault(part);
     Instance::all().any(|it| it == instance) && instance.processes().into_iter().all(works)
+}
+
+/// Excludes the pod, which has no ACL token and no saved state.
+fn is_agent_proxy_without_faults(model: &Model, part: Part) -> bool {
+    part.is_proxy() && part != Part::POD && model.faults.is_empty() && can_disturb(model, part)
 }
 
 fn is_gateway(part: Part) -> bool {

@@ -108,6 +108,10 @@ impl Service {
         }
     }
 
+    pub(super) fn has_kubernetes_service(self) -> bool {
+        matches!(self, Self::Api | Self::Feed)
+    }
+
     pub(super) fn instances(self, dc: Dc) -> [Instance; 3] {
         [1, 2, 3].map(|number| Instance(self, dc, number))
     }
@@ -196,7 +200,7 @@ impl Caller {
     pub(super) fn upstreams(self) -> impl Iterator<Item = (Service, Dc)> {
         let all = Service::ALL.into_iter().flat_map(|service| Dc::ALL.map(|dc| (service, dc)));
         all.filter(move |(_, dc)| self.names_datacenters() || *dc == self.dc())
-            .filter(move |(it, _)| self != Self::Pod || matches!(it, Service::Api | Service::Feed))
+            .filter(move |(it, _)| self != Self::Pod || it.has_kubernetes_service())
     }
 
     pub(super) fn upstream_port(self, service: Service, dc: Dc) -> u16 {
