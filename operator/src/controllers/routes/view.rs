@@ -45,7 +45,8 @@ pub(super) struct RouteInputs {
     mesh_services: MeshServicesByNamespace,
     /// `None` unless the Gateway API is enabled.
     sidecar_pods: Option<SidecarPods>,
-    /// The backends and parents of the Gateway API's routes. While this is unknown, every stored route counts.
+    /// The backends and parents of the Gateway API's routes. While this is unknown, every stored
+    /// route counts.
     gateway_backends: Option<BTreeSet<Key>>,
     /// Counts the changes of `gateway_backends`.
     pub(super) backend_revision: u64,

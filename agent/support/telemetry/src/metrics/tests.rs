@@ -89,11 +89,12 @@ the first request of a route.
 | `result` | `ok` if the application's response was forwarded completely, whatever its status. `reset` if the client went away. Otherwise the reason for the failure, as in the `x-lictor-reason` header. |
 
 A gateway exports the same metrics, with the side `outbound`. On an API gateway, `route` is
-`ROUTE/RULE`: the name of the `http-route` and the rule's position, counted from 1.
+`ROUTE/RULE`: the name of the `http-route` and the rule's position, counted from 1. Live traffic
+omits a gateway's requests that have no backend.
 
 For an HTTPRoute or a GRPCRoute on a Kubernetes Service, `route` is `NAME.NAMESPACE/RULE`.
 `target` is the backend Service, as `NAME.NAMESPACE.svc`. Only these routes and gateways have the
-results `no_route` and `invalid_route`. Live traffic omits the requests that have no backend.
+results `no_route` and `invalid_route`.
 
 A sidecar has separate series for up to 500 combinations of route and target. It counts further
 combinations with `other` as their route and target. The series of a removed route disappear after
