@@ -46,7 +46,7 @@ use tokio::{net::TcpStream, sync::watch};
 
 use self::destination::Destination;
 use self::{
-    attached::AttachedRoutes,
+    attached::{AttachedRoutes, Backends},
     destination::EndpointChooser,
     http::{FindRouter, HttpRoutes},
     replay::ReplayBuffer,
@@ -55,6 +55,7 @@ use self::{
 use crate::{
     config::Limits,
     control::{snapshot::Snapshot, state::State},
+    routes::port_routes::PortRoutes,
     upstream::{
         self, ClusterHandle, EstablishedStream,
         cluster::{Attempt, Instance, Selection},
@@ -104,8 +105,10 @@ impl Outbound {
     }
 
     /// Like [`Self::update`], for a Service port whose attached routes replace its own.
-    fn attach(&self, target: &Arc<Target>, routes: AttachedRoutes) {
-        self.routes.send_replace(Some(HttpRoutes::Attached(Arc::new(routes))));
+    fn attach(&self, target: &Arc<Target>, routes: &Arc<PortRoutes>, backends: &Arc<Backends>) {
+        let (routes, backends) = (Arc::clone(routes), Arc::clone(backends));
+        let attached = AttachedRoutes { dialed: Arc::clone(&self.cluster), routes, backends };
+        self.routes.send_replace(Some(HttpRoutes::Attached(Arc::new(attached))));
         self.cluster.update(Some(target));
     }
 

@@ -1,6 +1,7 @@
 //! The compiled HTTP routes of one upstream. A gateway's routes are in [`virtual_host`]. This
 //! module does no I/O.
 
+pub(crate) mod port_routes;
 pub(crate) mod virtual_host;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -6,7 +6,6 @@
 
 #![expect(clippy::print_stdout, reason = "prints the progress of long runs")]
 
-mod api_server;
 mod application;
 mod callers;
 mod catalog;

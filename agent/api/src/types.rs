@@ -33,6 +33,7 @@ pub mod proxy_problem;
 pub mod rebuild;
 pub mod replication;
 pub mod revocation;
+pub mod route_memory;
 pub mod security;
 pub mod security_records;
 pub mod session;

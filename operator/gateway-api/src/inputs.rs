@@ -11,6 +11,7 @@ use lictor_api::types::{
     attached_route::OverriddenEntry,
     gateway_api::{ObjectName, Record, RecordKey},
     kubernetes::PortProtocol,
+    route_memory::OpenRouteLimit,
 };
 use lictor_operator_base::{
     contract::GATEWAY_OWNER, pod::tcp_service_ports, protocols::declared_protocol,
@@ -66,6 +67,7 @@ pub struct RouteConflicts {
     pub upstream_callers: BTreeSet<String>,
     /// The workloads whose sidecars are too old for attached routes.
     pub old_sidecars: Arc<BTreeSet<String>>,
+    pub exceeded_limit: Option<OpenRouteLimit>,
 }
 
 /// The parts of a Service that routes depend on.

@@ -31,6 +31,7 @@ use super::{
 };
 use crate::routes::{
     Routes,
+    port_routes::PortRoutes,
     virtual_host::{Owner, VirtualHost, VirtualHosts},
 };
 
@@ -70,8 +71,10 @@ pub(crate) struct Snapshot {
     pub(crate) protected_addresses: Arc<BTreeSet<SocketAddr>>,
     /// `None` for a sidecar.
     pub(crate) gateway: Option<Arc<v1::Gateway>>,
-    /// The routes of a gateway. In a sidecar, the routes of Service ports, by upstream ID.
+    /// The routes of a gateway.
     pub(crate) virtual_hosts: Arc<VirtualHosts>,
+    /// The routes that are attached to Service ports, by upstream ID.
+    pub(crate) port_routes: Arc<BTreeMap<String, Arc<PortRoutes>>>,
     /// The services of a terminating gateway, by name. The error is the reason why the gateway
     /// refuses a service's connections.
     pub(crate) linked_services: Arc<BTreeMap<String, Result<Arc<LinkedService>, String>>>,
@@ -251,13 +254,17 @@ impl Snapshot {
     ) {
         for id in removed {
             Arc::make_mut(&mut self.virtual_hosts).remove(id.as_str());
+            Arc::make_mut(&mut self.port_routes).remove(id);
         }
         let gateway = self.proxy.as_ref().map_or("", |proxy| &proxy.service);
         for message in changed {
+            if self.targets.get(&message.id).is_some_and(|it| it.service_port.is_some()) {
+                let routes = Arc::new(PortRoutes::new(message.encoded_routes));
+                Arc::make_mut(&mut self.port_routes).insert(message.id, routes);
+                continue;
+            }
             let id = Arc::<str>::from(message.id.as_str());
-            let dialed = self.targets.get(&message.id).filter(|it| it.service_port.is_some());
-            let owner = dialed.map_or(Owner::Gateway(gateway), |it| Owner::Service(&it.service));
-            let host = VirtualHost::compile(owner, message, |route, source| {
+            let host = VirtualHost::compile(Owner::Gateway(gateway), message, |route, source| {
                 let (host, route) = (id.to_string(), route.to_owned());
                 rejected.push(InvalidConfigItem::GatewayRoute { host, route, source });
             });

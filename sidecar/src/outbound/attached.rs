@@ -5,7 +5,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use http::{Response, request::Parts};
-use lictor_sidecar_base::outcome::{Class, Outcome};
+use lictor_sidecar_base::outcome::{Class, Outcome, Side};
+use lictor_sidecar_telemetry::access_log::failures::FailedPeer;
 
 use super::{
     Outbound,
@@ -14,7 +15,8 @@ use super::{
 };
 use crate::{
     l7::{Exchange, ResponseBody},
-    routes::virtual_host::VirtualHost,
+    routes::{port_routes::PortRoutes, virtual_host::VirtualHost},
+    upstream::ClusterHandle,
 };
 
 /// The backends of all attached routes, by upstream ID.
@@ -24,7 +26,8 @@ pub(super) type Backends = BTreeMap<String, Arc<Outbound>>;
 /// split without its backend.
 #[derive(Debug)]
 pub(crate) struct AttachedRoutes {
-    pub(super) routes: Arc<VirtualHost>,
+    pub(super) dialed: Arc<ClusterHandle>,
+    pub(super) routes: Arc<PortRoutes>,
     pub(super) backends: Arc<Backends>,
 }
 
@@ -35,10 +38,11 @@ impl AttachedRoutes {
         mut exchange: Box<Exchange>,
         context: RequestContext<'_>,
     ) -> Response<ResponseBody> {
-        if let Some(reply) = Reply::to_preflight(head, |head| self.routes.find(head)) {
+        let routes = self.compiled();
+        if let Some(reply) = Reply::to_preflight(head, |head| routes.find(head)) {
             return reply.send(exchange);
         }
-        let Some(route) = self.routes.find(head) else {
+        let Some(route) = routes.find(head) else {
             let reason = "no rule of the Service's routes matches the request";
             return exchange.reject(Outcome::because(Class::NoRoute, reason), None);
         };
@@ -54,5 +58,16 @@ impl AttachedRoutes {
         };
         selected.edit_response(split, &mut response, head, &variables);
         response
+    }
+
+    fn compiled(&self) -> &VirtualHost {
+        self.routes.compiled(
+            || self.dialed.service(),
+            |service, problem| {
+                let outcome = Outcome::because(Class::InvalidRoute, problem);
+                let failures = &self.dialed.state.failures;
+                failures.record_failure(Side::Outbound, service, FailedPeer::default(), &outcome);
+            },
+        )
     }
 }

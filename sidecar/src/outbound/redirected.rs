@@ -35,7 +35,7 @@ use tokio::{net::TcpStream, sync::watch};
 use self::hosts::{HostDestinations, Selected};
 use super::{
     Destination, Outbound,
-    attached::{AttachedRoutes, Backends},
+    attached::Backends,
     http::{FindRouter, HttpRoutes},
     routes::RoutingTable,
 };
@@ -89,11 +89,8 @@ impl Redirected {
             snapshot.targets.iter().filter(|(_, it)| it.bind.is_none() && !is_backend(it))
         {
             let upstream = self.reuse_or_create(before.upstreams.get(id), target);
-            match snapshot.virtual_hosts.get(id.as_str()) {
-                Some(host) => {
-                    let backends = Arc::clone(&routes.backends);
-                    upstream.attach(target, AttachedRoutes { routes: Arc::clone(host), backends });
-                }
+            match snapshot.port_routes.get(id) {
+                Some(attached) => upstream.attach(target, attached, &routes.backends),
                 None => upstream.update(id, target, snapshot),
             }
             routes.table.add(target, &upstream);

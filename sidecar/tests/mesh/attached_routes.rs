@@ -7,6 +7,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use lictor_api::mesh::v1::{self, service_port::Role, text_match::Comparison};
 use lictor_redirect::Rules;
+use prost::Message as _;
 use tokio::time::timeout;
 
 use crate::support::{
@@ -119,8 +120,9 @@ impl Mesh {
 
     fn set_routes(&self, routes: Vec<v1::GatewayRoute>) {
         self.pair.server.mesh.update_sidecar_config("caller", |config| {
+            let encoded_routes = v1::VirtualHost { routes, ..<_>::default() }.encode_to_vec();
             config.virtual_hosts =
-                vec![v1::VirtualHost { id: FRONTEND.into(), routes, ..<_>::default() }];
+                vec![v1::VirtualHost { id: FRONTEND.into(), encoded_routes, ..<_>::default() }];
         });
     }
 

@@ -75,7 +75,7 @@ async fn requests_and_preflights_reach_the_fallback_host() {
         any.routes[0].cors = Some(v1::Cors { allow_origins, ..<_>::default() });
         let (id, hosts) = ("exact".to_owned(), vec!["test".to_owned()]);
         let (port, fallback) = (any.port, any.id.clone());
-        config.virtual_hosts.push(v1::VirtualHost { id, port, hosts, fallback, routes: vec![] });
+        config.virtual_hosts.push(v1::VirtualHost { id, port, hosts, fallback, ..<_>::default() });
     });
     let preflight = "OPTIONS / HTTP/1.1\r\norigin: https://a.test\r\n\
                      access-control-request-method: PUT\r\nend:";

@@ -18,7 +18,6 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::{
-    api_server,
     application::Application,
     entries::entries,
     gateways, listeners,
@@ -64,7 +63,7 @@ impl Deployment {
         let callers = Caller::ALL.map(Part::Caller);
         let parts = Vec::from_iter(instances.chain(Part::gateways()).chain(callers));
         mesh.create_tokens(model);
-        api_server::start(mesh.machine(Node::Callers(Dc::Dc1)));
+        pod::start_api_server(mesh.machine(Node::Callers(Dc::Dc1)));
         pod::write_services(&mesh, model);
         parts.into_iter().for_each(|part| mesh.add(part));
         mesh
@@ -350,7 +349,10 @@ fn configure_server(server: &Machine) {
     let config = json!({"connect": {"ca_encryption_key_file": key}, "audit": audit});
     server.write_config("secrets.json", &config);
     if server.name().starts_with(Dc::Dc1.name()) {
-        server.write_config("kubernetes.json", &api_server::server_settings());
+        server.write_config(
+            "kubernetes.json",
+            &crate::pod_api_server::server_settings(pod::api_server_address()),
+        );
     }
 }
 

@@ -21,23 +21,22 @@ use lictor_api::{
     },
 };
 use serde_json::{Value, json};
+use tokio::net::TcpListener;
 
 use super::{
-    api_server, catalog,
+    catalog,
     deployment::{Deployment, put},
     model::Model,
     registration::Registration,
     topology::{Caller, Dc, Instance, Node, Part, Protocol, Service, Version},
 };
-use crate::federation::wait_for;
+pub(super) use crate::pod_api_server::{NAMESPACE, POD_NAME};
+use crate::{federation::wait_for, pod_api_server};
 
 pub(super) const CLUSTER: &str = "east";
-pub(super) const NAMESPACE: &str = "prod";
-/// Also the pod's UID and ServiceAccount.
-pub(super) const POD_NAME: &str = "cart";
 /// Only the connections from this address are redirected, and so the sidecar's are not.
 pub(super) const SOURCE_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
-pub(super) const ROOTS_FILE: &str = "pod-roots.pem";
+const ROOTS_FILE: &str = "pod-roots.pem";
 const PORT: u16 = 80;
 const VERSIONS: [Version; 2] = [Version::V1, Version::V2];
 
@@ -57,6 +56,16 @@ fn service_name(service: Service, version: Option<Version>) -> ObjectName {
 
 pub(super) fn route_name(service: Service) -> String {
     format!("{}-canary", service_name(service, None).name)
+}
+
+pub(super) fn api_server_address() -> SocketAddr {
+    SocketAddr::new(pod_api_server::MODEL_ADDRESS.parse().unwrap(), 6443)
+}
+
+/// The server ends with its machine.
+pub(super) fn start_api_server(machine: &Machine) {
+    let listener = machine.local().run(TcpListener::bind(api_server_address())).unwrap();
+    machine.local().spawn(pod_api_server::serve(listener, machine.dir().join(ROOTS_FILE)));
 }
 
 /// Registers the pod with an identity, but without an instance, and redirects its connections.
@@ -95,7 +104,7 @@ pub(super) fn register(mesh: &Deployment) {
 pub(super) fn sidecar_command(mesh: &Deployment) -> String {
     let directory = mesh.machine(Node::Callers(Dc::Dc1)).dir();
     let [roots, token_file] = [ROOTS_FILE, "pod.token"].map(|it| directory.join(it));
-    fs::write(&token_file, api_server::token()).unwrap();
+    fs::write(&token_file, pod_api_server::token()).unwrap();
     let servers =
         Dc::Dc1.servers().map(|it| format!("https://{}:8503", mesh.machine(it).address()));
     format!(

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     gateway::service_host,
     gateway_api::{ObjectName, RecordKey, ServiceParent},
+    route_memory::OpenRouteLimit,
 };
 
 /// Path of the endpoint that returns an [`AttachedRoutesReport`].
@@ -45,6 +46,9 @@ pub struct AttachedRoute {
     /// The catalog does not have the upstreams of pods.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstream_callers: Vec<String>,
+    /// If set, pods in other namespaces get the route only if they may call one of its backends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exceeded_limit: Option<OpenRouteLimit>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -84,6 +88,9 @@ pub struct AttachedExplanation {
     pub routes: Vec<RecordKey>,
     /// The first few other ports with routes that lead to the destination.
     pub other_parents: Vec<ServiceParent>,
+    /// If set, the source does not get the routes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exceeded_limit: Option<OpenRouteLimit>,
 }
 
 impl AttachedRoute {

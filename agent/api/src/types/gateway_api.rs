@@ -33,8 +33,6 @@ pub const MAX_CERTIFICATE_BYTES: usize = 4 << 20;
 pub const CLIENTS_LEVEL: u32 = 17;
 /// The feature level from which servers store a [`ServiceParent`].
 pub const SERVICE_PARENTS_LEVEL: u32 = 17;
-/// Maximum sum of [`RouteRecord::bytes_in_sidecar`] for the routes of one namespace.
-pub const MAX_NAMESPACE_ROUTE_BYTES: usize = 8 << 20;
 /// Added for each route, split and host, which need far more memory than their encoded size.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -295,20 +293,11 @@ impl RouteRecord {
     pub fn bytes_on(&self, gateway: &ObjectName) -> usize {
         let own = self.attachments.iter().filter(|it| it.gateway == *gateway);
         let hosts: usize = own.map(|it| it.hostnames.len().max(1)).sum();
-        self.rule_bytes().saturating_mul(hosts).saturating_add(self.backend_bytes())
+        let of_backends = 4 * OVERHEAD_BYTES * self.backends.len();
+        self.rule_bytes().saturating_mul(hosts).saturating_add(of_backends)
     }
 
-    /// Estimates how much the route adds to the configuration of a sidecar that may call all of its
-    /// Services.
-    pub fn bytes_in_sidecar(&self) -> usize {
-        (self.rule_bytes() + self.backend_bytes()).saturating_mul(self.services.len())
-    }
-
-    fn backend_bytes(&self) -> usize {
-        4 * OVERHEAD_BYTES * self.backends.len()
-    }
-
-    fn rule_bytes(&self) -> usize {
+    pub(super) fn rule_bytes(&self) -> usize {
         let of_rule = |rule: &RouteRule| {
             let Encoded(actions) = &rule.actions;
             let of_actions = actions.encoded_len() + OVERHEAD_BYTES * (1 + actions.splits.len());

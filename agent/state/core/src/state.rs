@@ -24,9 +24,11 @@ pub mod holder;
 pub mod holders;
 pub mod kv;
 pub mod observed_calls;
+pub mod open_routes;
 pub mod prepared_query;
 pub mod replication;
 pub mod restore;
+pub(crate) mod route_changes;
 pub mod service_route;
 pub mod session;
 pub mod snapshot;
@@ -47,6 +49,7 @@ pub use folded::Folded;
 pub use gateway_record::GatewayRecords;
 pub use kv::Kv;
 pub use observed_calls::ObservedCalls;
+pub use open_routes::OpenRoutes;
 pub use prepared_query::PreparedQueries;
 pub use replication::{Replication, ReplicationMode};
 pub use restore::RestoreBuffer;
@@ -99,6 +102,8 @@ pub struct State {
     pub service_routes: ServiceRoutes,
     /// The gateways, routes and certificates of the Kubernetes Gateway API.
     pub gateway_records: GatewayRecords,
+    /// Derived from `service_routes` and `gateway_records`.
+    pub open_routes: OpenRoutes,
     /// The pairs of services that have called each other.
     pub observed_calls: ObservedCalls,
     pub replication: Arc<Replication>,

@@ -94,8 +94,9 @@ fn summarize(
 ) -> Option<AttachedRoute> {
     let state = inspection.state;
     let mesh_services = mesh_services(state, parent);
+    let is_for_all_callers = key.name.namespace == parent.name.namespace;
     let is_readable = inspection.viewer.is_none_or(|it| it.may(&Access::Mesh { write: false }))
-        || key.name.namespace == parent.name.namespace
+        || is_for_all_callers
             && !mesh_services.is_empty()
             && mesh_services.iter().all(|name| inspection.may_read_service(name));
     let mut overridden_entries = Vec::new();
@@ -118,6 +119,7 @@ fn summarize(
         empty_backends: Vec::new(),
         overridden_entries,
         upstream_callers: Vec::new(),
+        exceeded_limit: state.open_routes.exceeded_limit(parent).filter(|_| is_for_all_callers),
     })
 }
 

@@ -11,10 +11,11 @@ use lictor_api::{
     types::{
         gateway::service_host,
         gateway_api::{BackendReference, ServiceParent},
+        route_memory::OpenRouteLimit,
     },
 };
 use lictor_core::state::{
-    AttachedRoutes, Folded,
+    AttachedRoutes, Folded, OpenRoutes,
     attached_route::AttachedRecord,
     service_route::{RouteKey, StoredRoute},
 };
@@ -55,25 +56,32 @@ impl<'a> PortRoutes<'a> {
         self.0.iter().flat_map(|it| &it.route.backends)
     }
 
-    /// Returns one route for each match, in matching order. Splits refer to [`backend_id`].
-    pub(crate) fn expand(&self, parent: &RouteKey) -> Vec<v1::GatewayRoute> {
+    /// Returns the limit that keeps open routes from a pod in `namespace`.
+    pub(crate) fn exceeded_limit(
+        &self,
+        open_routes: &OpenRoutes,
+        parent: &RouteKey,
+        namespace: &str,
+    ) -> Option<OpenRouteLimit> {
+        let is_own = self.0.first().is_some_and(|it| it.key.name.namespace == namespace);
+        open_routes.exceeded_limit(parent).filter(|_| !is_own)
+    }
+
+    /// Returns one route for each match, in matching order. Splits refer to
+    /// [`BackendReference::id`].
+    pub(crate) fn expand(&self) -> Vec<v1::GatewayRoute> {
         let backends = BTreeMap::from_iter(self.backends().map(|it| (it.id(), it)));
         let name_of = |id: &str| Some(service_host(&backends.get(id)?.service));
         let mut routes =
             Vec::from_iter(self.0.iter().flat_map(|it| expand_rules(it.route, name_of)));
         for split in routes.iter_mut().flat_map(|route| &mut route.splits) {
-            let backend = backends.get(&split.backend);
-            split.backend = backend.map(|it| backend_id(parent, it)).unwrap_or_default();
+            if !backends.contains_key(&split.backend) {
+                split.backend.clear();
+            }
         }
         sort_by_precedence(&mut routes);
         routes
     }
-}
-
-/// Returns the ID of a backend's upstream. Each parent has its own copy, so that a stream compares
-/// the upstreams of one Service at a time.
-pub(crate) fn backend_id(parent: &RouteKey, backend: &BackendReference) -> String {
-    format!("{}/{}>{}", parent.name.namespace, parent.name.name, backend.id())
 }
 
 pub(crate) fn backend_port(backend: &BackendReference) -> ServiceParent {

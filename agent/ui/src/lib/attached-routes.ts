@@ -8,6 +8,9 @@ export type RouteKey = { Kind: string; Name: ObjectName };
 
 export type ServicePort = { Service: ObjectName; Port: number };
 
+/** A limit on the routes that need no intention (agent/api/src/types/route_memory.rs). */
+export type OpenRouteLimit = 'Namespace' | 'Cluster';
+
 export type AttachedRule = {
   /** The label in traffic rows. */
   Name: string;
@@ -30,11 +33,12 @@ export type AttachedRoute = {
   OverriddenEntries?: { Kind: string; Name: string }[];
   /** The services whose explicit upstreams bypass the route. */
   UpstreamCallers?: string[];
+  ExceededLimit?: OpenRouteLimit;
 };
 
 export type AttachedRoutesReport = { Routes: AttachedRoute[]; IsTruncated: boolean };
 
-export type AttachedExplanation = { Parent: ServicePort; Routes: RouteKey[]; OtherParents: ServicePort[] };
+export type AttachedExplanation = { Parent: ServicePort; Routes: RouteKey[]; OtherParents: ServicePort[]; ExceededLimit?: OpenRouteLimit };
 
 export const routeTitle = ({ Kind, Name }: RouteKey): string => `${Kind} ${Name.Namespace}/${Name.Name}`;
 
@@ -47,5 +51,8 @@ export function describeCallers({ Route, Service }: AttachedRoute): string {
   if (Route.Name.Namespace === Service.Namespace) return 'transparent pods, unless their namespace has its own route for the port';
   return `only transparent pods in the namespace ${Route.Name.Namespace}`;
 }
+
+export const describeLimit = (limit: OpenRouteLimit): string =>
+  `pods in other namespaces ignore the route, because the routes of ${limit === 'Cluster' ? 'the cluster' : 'its namespace'} on Services without sidecars exceed their memory limit`;
 
 export const describeMatches = ({ Matches }: AttachedRule): string => (Matches.includes('') ? '' : Matches.join(', or ')) || 'all requests';

@@ -1,7 +1,7 @@
 // The steps of an explanation that follow the routes. They match those of `lictor explain`
 // (agent/commands/cli/src/explain/routing.rs, attached_routes.rs and authorization.rs).
 
-import { routeTitle, serviceAddress } from './attached-routes';
+import { describeLimit, routeTitle, serviceAddress } from './attached-routes';
 import type { Finding } from './findings';
 import { word } from './format';
 import { describeCommand, startCommand } from './gateway-findings';
@@ -87,7 +87,11 @@ export function routeFindings(routing: RouteExplanation, call: Call): Finding[] 
 /** Names the Service port and its route objects. Also reports a request that matches no rule. */
 function parentFindings(routing: RouteExplanation): Finding[] {
   if (!routing.Attached) return [];
-  const { Parent, Routes, OtherParents } = routing.Attached;
+  const { Parent, Routes, OtherParents, ExceededLimit } = routing.Attached;
+  if (ExceededLimit) {
+    const skipped = `requests to ${serviceAddress(Parent)} skip ${Routes.map(routeTitle).join(' and ')}: ${describeLimit(ExceededLimit)}`;
+    return [finding('broken', 'route', skipped, "add sidecars to the Service's pods, or use fewer such routes and ports")];
+  }
   const text = `requests to ${serviceAddress(Parent)} follow ${Routes.map(routeTitle).join(' and ')}; explicit upstreams, pod addresses and ports without a route do not`;
   const findings = [finding('ok', 'route', text)];
   if (OtherParents.length) {

@@ -4,6 +4,7 @@
   import {
     ATTACHED_ROUTES_PATH,
     describeCallers,
+    describeLimit,
     describeMatches,
     describeParent,
     routeTitle,
@@ -106,6 +107,9 @@
         the requests of this route skip <a href={to('config', entry.Kind, entry.Name)}>{entry.Kind}/{entry.Name}</a>.
       </p>
     {/each}
+    {#if route.ExceededLimit}
+      <p role="note"><State state="warning" word="Above a limit:" /> {describeLimit(route.ExceededLimit)}.</p>
+    {/if}
     {#if callers.length}
       {const unlisted = $derived(callers.length > MAX_LISTED_CALLERS ? ` and ${callers.length - MAX_LISTED_CALLERS} more` : '')}
       <p role="note">

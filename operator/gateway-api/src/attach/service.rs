@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_api::{
     list::join_first,
-    types::gateway_api::{
-        MAX_NAMESPACE_ROUTE_BYTES, ObjectName, RecordKind, RouteRecord, SERVICE_PARENTS_LEVEL,
-        ServiceParent,
+    types::{
+        gateway_api::{
+            BackendReference, ObjectName, RecordKind, RouteRecord, SERVICE_PARENTS_LEVEL,
+            ServiceParent,
+        },
+        route_memory::{BACKEND_BYTES, MAX_NAMESPACE_ROUTE_BYTES},
     },
 };
 use lictor_validation::quote;
@@ -40,8 +43,14 @@ pub(super) struct ServiceAttacher<'a> {
     inputs: Inputs<'a>,
     /// The oldest GRPCRoute of each namespace on each port.
     grpc_routes: BTreeMap<(&'a str, ServiceParent), &'a ObjectName>,
-    /// The size of the admitted routes of each namespace.
-    bytes: BTreeMap<&'a str, usize>,
+    /// By namespace.
+    admitted: BTreeMap<&'a str, AdmittedRoutes>,
+}
+
+#[derive(Default)]
+struct AdmittedRoutes {
+    bytes: usize,
+    backends: BTreeSet<BackendReference>,
 }
 
 impl Parent<'_> {
@@ -59,7 +68,7 @@ impl Parent<'_> {
 impl<'a> ServiceAttacher<'a> {
     /// `routes` are sorted by age.
     pub(super) fn new(inputs: Inputs<'a>, routes: &[&'a Route]) -> Self {
-        let mut attacher = Self { inputs, grpc_routes: BTreeMap::new(), bytes: BTreeMap::new() };
+        let mut attacher = Self { inputs, grpc_routes: BTreeMap::new(), admitted: BTreeMap::new() };
         let grpc_routes = routes.iter().filter(|it| it.key.kind == RecordKind::GrpcRoute);
         for &route in grpc_routes.filter(|route| has_effect(route)) {
             let name = &route.key.name;
@@ -93,13 +102,18 @@ impl<'a> ServiceAttacher<'a> {
         }
         record.services = selected.into_iter().collect();
         let namespace = route.key.name.namespace.as_str();
-        let bytes = self.bytes.entry(namespace).or_default();
-        let total = bytes.saturating_add(record.bytes_in_sidecar());
+        let admitted = self.admitted.entry(namespace).or_default();
+        let shared = record.backends.iter().filter(|it| admitted.backends.contains(it)).count();
+        let total =
+            admitted.bytes.saturating_add(record.bytes_in_sidecar() - shared * BACKEND_BYTES);
         let message = match check_size(record) {
-            Ok(()) if total <= MAX_NAMESPACE_ROUTE_BYTES => return *bytes = total,
+            Ok(()) if total <= MAX_NAMESPACE_ROUTE_BYTES => {
+                admitted.bytes = total;
+                return admitted.backends.extend(record.backends.iter().cloned());
+            }
             Ok(()) => format!(
-                "this route and the older routes of the namespace {} on Services exceed {} MiB: use \
-                 fewer routes, ports or matches",
+                "this route and the older routes of the namespace {} on Services need more than {} \
+                 MiB in a sidecar: use fewer routes, ports or matches",
                 quote(namespace),
                 MAX_NAMESPACE_ROUTE_BYTES >> 20
             ),
@@ -247,9 +261,12 @@ fn describe_callers(conflicts: &RouteConflicts) -> Option<Problem> {
         ),
         ("OldSidecar", &*conflicts.old_sidecars, "the old sidecars of", "restart these pods"),
     ];
-    let causes = Vec::from_iter(causes.into_iter().filter(|(_, names, ..)| !names.is_empty()));
-    let messages = causes.iter().map(|(_, names, subject, fix)| {
-        format!("{subject} {} ignore the route: {fix}", join_first(*names, MAX_LISTED))
-    });
-    Some(Problem::new(causes.first()?.0, Vec::from_iter(messages).join("; ")))
+    let of_workloads = causes.into_iter().filter(|(_, names, ..)| !names.is_empty()).map(
+        |(reason, names, subject, fix)| {
+            (reason, format!("{subject} {} ignore the route: {fix}", join_first(names, MAX_LISTED)))
+        },
+    );
+    let of_limit = conflicts.exceeded_limit.map(|it| (LIMIT_EXCEEDED, it.describe().join(": ")));
+    let (reasons, messages): (Vec<_>, Vec<_>) = of_limit.into_iter().chain(of_workloads).unzip();
+    Some(Problem::new(reasons.first()?, messages.join("; ")))
 }

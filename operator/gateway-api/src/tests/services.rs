@@ -154,7 +154,7 @@ fn rejected_route_takes_requests_only_if_it_may_restrict_access() {
 }
 
 #[test]
-fn one_namespace_cannot_fill_every_sidecar() {
+fn newest_routes_of_a_namespace_exceed_its_limit() {
     let ports = Vec::from_iter((1..=100).map(|it| format!("{{name: http-{it}, port: {it}}}")));
     let mut cluster = mesh(&ports.join(", "));
     for number in 0..100 {
@@ -171,6 +171,15 @@ fn one_namespace_cannot_fill_every_sidecar() {
 }
 
 #[test]
+fn thousand_routes_with_a_shared_backend_fit_in_a_namespace() {
+    let mut cluster = mesh("{port: 80}");
+    for number in 0..1000 {
+        cluster.add_web_route(HttpRoute, &format!("route-{number}"), &on_api(""));
+    }
+    assert_eq!(cluster.translate().unhealthy_objects().count(), 0);
+}
+
+#[test]
 fn status_names_everything_that_does_not_apply() {
     let mut cluster = mesh("{port: 80}");
     cluster.add_web_route(HttpRoute, "canary", &format!("hostnames: [api.test], {}", on_api("")));
@@ -181,6 +190,7 @@ fn status_names_everything_that_does_not_apply() {
         }],
         upstream_callers: ["shop/jobs".to_owned()].into(),
         old_sidecars: Arc::new(["shop/old".to_owned()].into()),
+        exceeded_limit: Some(lictor_api::types::route_memory::OpenRouteLimit::Cluster),
     };
     let key = (record_key(HttpRoute, "canary"), object_name("shop", "api"));
     cluster.service_conflicts = Some([(key, conflicts)].into());
@@ -189,6 +199,7 @@ fn status_names_everything_that_does_not_apply() {
         ("lictor.dev/UnsupportedField", &["hostnames"][..]),
         ("lictor.dev/OverridesConfigEntries", &["service-splitter api"]),
         ("lictor.dev/IgnoredByCallers", &["upstreams of shop/jobs", "sidecars of shop/old"]),
+        ("lictor.dev/IgnoredByCallers", &["LimitExceeded", "routes of the cluster"]),
     ] {
         let found = describe(route_conditions(&outputs, "canary"), kind);
         assert!(names.iter().all(|name| found.contains(name)), "{found}");

@@ -91,6 +91,7 @@ fn find_conflicts(routes: Vec<AttachedRoute>, workloads: &BypassingWorkloads) ->
                 .collect(),
             old_sidecars: Arc::clone(old),
             overridden_entries: route.overridden_entries,
+            exceeded_limit: route.exceeded_limit,
         };
         if conflicts != RouteConflicts::default() {
             all.insert((route.route, route.service), conflicts);

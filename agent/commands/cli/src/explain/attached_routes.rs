@@ -3,6 +3,7 @@
 use lictor_api::types::{
     attached_route::AttachedExplanation,
     explain::{ExplainedSplit, RouteExplanation},
+    route_memory::OpenRouteLimit,
 };
 
 use crate::diagnosis::{Finding, Verdict, gateway::describe_command};
@@ -10,8 +11,12 @@ use crate::diagnosis::{Finding, Verdict, gateway::describe_command};
 /// Names the Service port and its route objects. Also reports a request that matches no rule.
 pub(super) fn parent_findings(explanation: &RouteExplanation) -> Vec<Finding> {
     let Some(attached) = &explanation.attached else { return Vec::new() };
-    let AttachedExplanation { parent, routes, other_parents } = attached;
+    let AttachedExplanation { parent, routes, other_parents, exceeded_limit } = attached;
     let routes = Vec::from_iter(routes.iter().map(ToString::to_string)).join(" and ");
+    if let Some([cause, fix]) = exceeded_limit.map(OpenRouteLimit::describe) {
+        let text = format!("requests to {parent} skip {routes}: {cause}");
+        return vec![Finding::new(Verdict::Broken, "route", text, fix)];
+    }
     let text = format!(
         "requests to {parent} follow {routes}; explicit upstreams, pod addresses and ports without \
          a route do not"

@@ -7,7 +7,7 @@ use lictor_api::types::gateway_api::RecordChanges;
 use super::Response;
 use crate::{
     feature_level::GATEWAY_API_LEVEL,
-    state::{State, attached_route::RoutesBefore, watch::Change},
+    state::{State, route_changes::RoutesBefore, watch::Change},
 };
 pub use validate::{InvalidRecord, validate};
 
@@ -30,7 +30,7 @@ pub(super) fn apply(
     for update in updated {
         state.gateway_records.update(change, &cluster, update);
     }
-    before.wake_callers(state, change);
+    before.apply_changes(state, change);
     Response::Done
 }
 

@@ -34,8 +34,8 @@ use crate::{
         VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
-        Cluster, GatewayRecords, ObservedCalls, PreparedQueries, RestoreBuffer, ServiceRoutes,
-        State,
+        Cluster, GatewayRecords, ObservedCalls, OpenRoutes, PreparedQueries, RestoreBuffer,
+        ServiceRoutes, State,
         config_entry::feature_level::entry_feature_level,
         snapshot::SnapshotError,
         watch::{Change, ChangedTopics},
@@ -237,6 +237,7 @@ fn commit_restore(
     }
     if state.cluster.feature_level < GATEWAY_API_LEVEL {
         saved.gateway_records = GatewayRecords::default();
+        saved.open_routes = OpenRoutes::default();
     }
     if state.cluster.feature_level < WRITTEN_FORM_LEVEL
         && let Some(ca) = &mut saved.ca

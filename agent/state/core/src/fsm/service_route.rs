@@ -5,7 +5,7 @@ mod validate;
 use lictor_api::types::kubernetes::RouteChanges;
 
 use super::Response;
-use crate::state::{State, attached_route::RoutesBefore, service_route::RouteKey, watch::Change};
+use crate::state::{State, route_changes::RoutesBefore, service_route::RouteKey, watch::Change};
 pub use validate::{InvalidRoute, validate};
 
 /// Applies the removals first, so that one command can replace a route with all of its slices.
@@ -18,7 +18,7 @@ pub(super) fn apply(state: &mut State, change: &mut Change<'_>, changes: RouteCh
     for update in updated {
         state.service_routes.update(change, &cluster, update);
     }
-    before.wake_callers(state, change);
+    before.apply_changes(state, change);
     Response::Done
 }
 

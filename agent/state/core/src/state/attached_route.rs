@@ -1,7 +1,4 @@
 //! The index of the HTTPRoutes and GRPCRoutes that are attached to Kubernetes Services.
-//!
-//! INVARIANT: a change to a route, to its Service or to one of its backends wakes every proxy that
-//! has the route before or after the change.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -10,11 +7,7 @@ use lictor_api::types::gateway_api::{
     ObjectName, Record, RecordKey, RecordKind, RecordUpdate, RouteRecord,
 };
 
-use super::{
-    ServiceRoutes, State, Topic, changed_keys,
-    service_route::{RouteKey, StoredRoute},
-    watch::Change,
-};
+use super::{changed_keys, service_route::RouteKey};
 
 /// Derived from the Gateway API records.
 #[derive(Debug, Clone, Default)]
@@ -33,15 +26,7 @@ pub struct AttachedRecord<'a> {
     pub record: &'a Arc<Record>,
 }
 
-/// The tables before a command.
-pub(crate) struct RoutesBefore(AttachedRoutes, ServiceRoutes);
-
 impl AttachedRoutes {
-    /// Returns the topic of the routes that every pod of a cluster has. See [`is_open_to_all`].
-    pub fn open_routes_topic(cluster: &str) -> Topic {
-        Topic::kubernetes_object(cluster, "OpenRoutes", &ObjectName::default())
-    }
-
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -113,52 +98,6 @@ impl AttachedRoutes {
         rows.take_while(move |((key, _), _)| key == parent)
             .filter_map(|((_, key), record)| attached(key, record))
     }
-
-    fn wake_callers(&self, change: &mut Change<'_>, services: &ServiceRoutes, parent: &RouteKey) {
-        let Some(stored) = services.get(parent) else { return };
-        for AttachedRecord { route, .. } in self.of(parent) {
-            let backends =
-                route.backends.iter().filter_map(|it| services.get(&parent.sibling(&it.service)));
-            for name in backends.chain([stored]).flat_map(|it| &it.mesh_services) {
-                change.touch(Topic::Connect(name.clone()));
-            }
-            if is_open_to_all(services, parent, route) {
-                change.touch(Self::open_routes_topic(&parent.cluster));
-            }
-        }
-    }
-}
-
-impl RoutesBefore {
-    pub(crate) fn of(state: &State) -> Self {
-        Self(state.gateway_records.attached().clone(), state.service_routes.clone())
-    }
-
-    /// Wakes the proxies whose attached routes differ in `state`.
-    pub(crate) fn wake_callers(self, state: &State, change: &mut Change<'_>) {
-        let (Self(routes, services), now) = (self, state.gateway_records.attached());
-        if routes.is_empty() && now.is_empty() {
-            return;
-        }
-        let changed = state.service_routes.changed_since(&services).collect();
-        for parent in now.changed_parents(&routes, &changed).union(&changed) {
-            routes.wake_callers(change, &services, parent);
-            now.wake_callers(change, &state.service_routes, parent);
-        }
-    }
-}
-
-/// Returns whether a route on `parent` serves requests for which no intention is needed. Its
-/// Service has no pod in the mesh, and it has plaintext endpoints or only answers requests itself.
-pub fn is_open_to_all(services: &ServiceRoutes, parent: &RouteKey, route: &RouteRecord) -> bool {
-    let is_outside_mesh = |stored: &Arc<StoredRoute>| {
-        stored.mesh_services.is_empty() && stored.route.endpoints().next().is_some()
-    };
-    let mut backends =
-        route.backends.iter().filter_map(|it| services.get(&parent.sibling(&it.service)));
-    services.get(parent).filter(|it| it.mesh_services.is_empty()).is_some_and(|stored| {
-        route.backends.is_empty() || is_outside_mesh(stored) || backends.any(is_outside_mesh)
-    })
 }
 
 fn attached<'a>(key: &'a RecordKey, record: &'a Arc<Record>) -> Option<AttachedRecord<'a>> {

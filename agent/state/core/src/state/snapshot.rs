@@ -48,8 +48,8 @@ use crate::feature_level::LINKED_SERVICES_LEVEL;
 
 use super::{
     Acl, Catalog, CertificateAuthority, Claims, Cluster, ConfigEntries, Coordinates, Folded,
-    GatewayRecords, Kv, ObservedCalls, PreparedQueries, Replication, RestoreBuffer, ServiceRoutes,
-    Sessions, State,
+    GatewayRecords, Kv, ObservedCalls, OpenRoutes, PreparedQueries, Replication, RestoreBuffer,
+    ServiceRoutes, Sessions, State,
     acl::{StoredToken, join_token::StoredJoinToken},
     catalog::{ModificationIndexes, fold, revoked::RevokedPods, virtual_address::VirtualAddress},
     gateway_record::SnapshotRow,
@@ -446,6 +446,8 @@ impl SnapshotBody {
         (acl.index, acl.bootstrap_index) = (self.acl_index, self.acl_bootstrap_index);
         acl.load_auth_methods_and_rules(self.acl_auth_methods, self.acl_binding_rules);
         acl.load_join_tokens(self.join_tokens);
+        let service_routes = ServiceRoutes::from_records(self.service_routes);
+        let gateway_records = GatewayRecords::from_rows(self.gateway_records);
         State {
             index: self.index,
             catalog,
@@ -466,8 +468,9 @@ impl SnapshotBody {
             },
             acl,
             claims: Claims::from_records(self.claims, self.claims_index),
-            service_routes: ServiceRoutes::from_records(self.service_routes),
-            gateway_records: GatewayRecords::from_rows(self.gateway_records),
+            open_routes: OpenRoutes::new(gateway_records.attached(), &service_routes),
+            service_routes,
+            gateway_records,
             holders: Holders::from_rows(self.holders),
             observed_calls: self.observed_calls.map(ObservedCalls::from_record).unwrap_or_default(),
             replication: self.replication.unwrap_or_default(),

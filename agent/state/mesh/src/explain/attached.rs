@@ -33,7 +33,8 @@ use super::{
     header_changes::change_headers, hide_added_headers, percent,
 };
 use crate::{
-    attached_routes::{PortRoutes, backend_id, backend_port, redirect_status, routes_by_port},
+    attached_routes::{PortRoutes, backend_port, redirect_status, routes_by_port},
+    intention::may_send,
     routing::service_key,
 };
 
@@ -73,10 +74,27 @@ pub(super) fn explain_attached_routes(
         parent: parent(service, port),
         routes: routes.0.iter().map(|it| it.key.clone()).collect(),
         other_parents: others.map(|(service, port, _)| parent(service, *port)).collect(),
+        exceeded_limit: routes
+            .exceeded_limit(&state.open_routes, service, namespace)
+            .filter(|_| !may_call_backend(state, query, service, &routes)),
     };
     let mut explanation = explain_port(RouteExplainer::new(state, query), service, &routes)?;
     hide_added_headers(&mut explanation, query);
     Ok(Some(RouteExplanation { attached: Some(attached), ..explanation }))
+}
+
+fn may_call_backend(
+    state: &State,
+    query: RouteQuery<'_>,
+    parent: &RouteKey,
+    routes: &PortRoutes<'_>,
+) -> bool {
+    let (source, default_allow) = (fold(query.source), query.default_policies.servers_allow);
+    let backends =
+        routes.backends().filter_map(|it| state.service_routes.get(&parent.sibling(&it.service)));
+    backends
+        .flat_map(|it| &it.mesh_services)
+        .any(|name| may_send(&state.config_entries, &source, name.as_str(), default_allow))
 }
 
 /// Returns the cluster and the namespace of the source's first transparent pod.
@@ -124,12 +142,12 @@ fn explain_port(
     parent: &RouteKey,
     attached: &PortRoutes<'_>,
 ) -> Result<RouteExplanation, InvalidRule> {
-    let mut routes = attached.expand(parent);
+    let mut routes = attached.expand();
     if let Some(request) = explainer.query.request {
         let taken = RouteMatches::compile(&routes)?.first_match(request);
         routes = Vec::from_iter(taken.map(|at| routes.swap_remove(at)));
     }
-    let backends = BTreeMap::from_iter(attached.backends().map(|it| (backend_id(parent, it), it)));
+    let backends = BTreeMap::from_iter(attached.backends().map(|it| (it.id(), it)));
     let mut explained = Vec::new();
     for route in &routes {
         if explainer.has_reached_limit() {

@@ -93,7 +93,7 @@ impl HostTable {
             port,
             hosts: vec![host],
             routes: routes.into_iter().map(with_jwt).collect(),
-            fallback: String::new(),
+            ..v1::VirtualHost::default()
         };
         sort_by_precedence(&mut fallback_routes);
         virtual_hosts.reserve(self.specific_hosts.len() + 1);

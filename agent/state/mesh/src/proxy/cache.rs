@@ -191,7 +191,7 @@ pub(super) enum UpstreamKey {
     PreparedQuery { id: String, chain: ChainKey, viewer: Option<RestrictedViewer> },
     PodAddresses { service: Folded<ServiceName>, viewer: Option<RestrictedViewer> },
     MeshGatewayBackend(TargetKey),
-    RouteBackend { ports: Box<ServicePortsKey>, backend: BackendReference, prefers_ipv6: bool },
+    RouteBackend { ports: Box<ServicePortsKey>, backend: BackendReference },
 }
 
 #[derive(Default, PartialEq)]

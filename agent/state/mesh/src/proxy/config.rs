@@ -169,7 +169,8 @@ pub struct ServicePort {
 /// The routes that are attached to one port of a Service. Lists with the same hash count as equal.
 #[derive(Debug, Clone)]
 pub struct AttachedRouteList {
-    pub routes: Arc<[v1::GatewayRoute]>,
+    /// See [`v1::VirtualHost::encoded_routes`].
+    pub encoded: Arc<[u8]>,
     pub(crate) hash: u64,
 }
 

@@ -24,7 +24,7 @@ use crate::{
 /// thousands of upstreams or subsets could each copy the endpoints of the same large service.
 pub(super) const MAX_ENDPOINTS: usize = 131_072;
 /// The share of one router or splitter. Its owner could otherwise crowd out a proxy's other upstreams.
-pub(super) const MAX_ROUTED_ENDPOINTS: usize = MAX_ENDPOINTS / 4;
+const MAX_ROUTED_ENDPOINTS: usize = MAX_ENDPOINTS / 4;
 
 /// A function that finds the instances of a target. Its error is a message for the administrator.
 pub(super) type FindCandidates<'a> =

@@ -13,11 +13,12 @@ use lictor_api::{
     types::{
         catalog::NodeService,
         kubernetes::{
-            EndpointProxy, EndpointState, NamedPort, PodSettings, ServiceRoute, SliceEndpoint,
+            EndpointProxy, EndpointState, NamedPort, PodSettings, RouteName, ServiceRoute,
+            SliceEndpoint,
         },
     },
 };
-use lictor_core::state::Instance;
+use lictor_core::state::{Instance, service_route::RouteKey};
 
 use super::{
     config::{Endpoint, PodEndpoint, ServicePort},
@@ -78,6 +79,11 @@ impl CallerLocation {
     pub(super) fn from_pod_proxy(proxy: &NodeService) -> Option<Self> {
         let PodSettings { node, zone, .. } = PodSettings::of(proxy)?;
         Some(Self { cluster: proxy.meta.get(META_K8S_CLUSTER)?.clone(), node, zone })
+    }
+
+    /// Returns the key of a Service in the pod's cluster.
+    pub(super) fn key_of(&self, service: &RouteName) -> RouteKey {
+        RouteKey { cluster: self.cluster.clone(), name: service.clone() }
     }
 
     /// Returns the part of this location that affects the endpoints of `service`. Callers with

@@ -29,8 +29,8 @@ use lictor_api::{
 use lictor_core::{
     feature_level::SERVICE_ROUTES_LEVEL,
     state::{
-        AttachedRoutes, ConfigEntries, Folded, Instance, ServiceRoutes, State, Topic, WatchSet,
-        config_entry::is_dialed_directly,
+        AttachedRoutes, ConfigEntries, Folded, Instance, OpenRoutes, ServiceRoutes, State, Topic,
+        WatchSet, config_entry::is_dialed_directly,
     },
 };
 
@@ -79,6 +79,7 @@ pub struct TransparentListener {
     namespace: String,
     /// Empty unless the proxy's version applies these routes.
     attached_routes: AttachedRoutes,
+    open_routes: OpenRoutes,
 }
 
 impl Redirection {
@@ -135,7 +136,7 @@ impl TransparentListener {
         let location = CallerLocation::from_pod_proxy(registered).filter(|_| gets_service_routes);
         let mut attached_routes = AttachedRoutes::default();
         if let Some(location) = location.as_ref().filter(|_| options.supports_attached_routes) {
-            topics.add(AttachedRoutes::open_routes_topic(&location.cluster));
+            topics.add(OpenRoutes::topic(&location.cluster));
             attached_routes.clone_from(state.gateway_records.attached());
         }
         Self {
@@ -150,6 +151,7 @@ impl TransparentListener {
             service_routes: state.service_routes.clone(),
             namespace: registered.meta.get(META_K8S_NAMESPACE).cloned().unwrap_or_default(),
             attached_routes,
+            open_routes: state.open_routes.clone(),
         }
     }
 

@@ -123,8 +123,9 @@ impl Update<'_> {
 
     fn add_attached_routes(&mut self, id: &str, upstream: &Upstream, old: Option<&SentUpstream>) {
         if let Some(list) = upstream.attached_routes() {
-            let (id, routes) = (id.to_owned(), list.routes.to_vec());
-            self.response.virtual_hosts.push(v1::VirtualHost { id, routes, ..<_>::default() });
+            let (id, encoded_routes) = (id.to_owned(), list.encoded.to_vec());
+            let host = v1::VirtualHost { id, encoded_routes, ..<_>::default() };
+            self.response.virtual_hosts.push(host);
         } else if old.is_some_and(|old| old.has_attached_routes) {
             self.response.removed_virtual_hosts.push(id.to_owned());
         }

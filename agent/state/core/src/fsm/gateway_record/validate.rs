@@ -9,9 +9,12 @@ use std::collections::BTreeSet;
 
 use lictor_api::{
     limits::{LimitExceeded, MAX_NAME_BYTES, check_name},
-    types::gateway_api::{
-        GatewayRecord, MAX_GATEWAY_BYTES, MAX_NAMESPACE_ROUTE_BYTES, MAX_RECORD_BYTES, ObjectName,
-        Record, RecordChanges, RecordKind, RecordUpdate, RouteRecord,
+    types::{
+        gateway_api::{
+            GatewayRecord, MAX_GATEWAY_BYTES, MAX_RECORD_BYTES, ObjectName, Record, RecordChanges,
+            RecordKind, RecordUpdate, RouteRecord,
+        },
+        route_memory::MAX_NAMESPACE_ROUTE_BYTES,
     },
 };
 

@@ -50,7 +50,8 @@ impl ListenerHosts {
         let fallbacks = Vec::from_iter(self.routes.keys().map(fallback));
         self.routes.into_iter().zip(fallbacks).map(move |((host, mut routes), fallback)| {
             sort_by_precedence(&mut routes);
-            v1::VirtualHost { id: id(&host), port, hosts: vec![host], routes, fallback }
+            let (id, hosts) = (id(&host), vec![host]);
+            v1::VirtualHost { id, port, hosts, routes, fallback, ..<_>::default() }
         })
     }
 

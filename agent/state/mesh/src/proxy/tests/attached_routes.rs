@@ -10,7 +10,8 @@ use lictor_api::{
             BackendReference, Encoded, ObjectName, Record, RecordChanges, RecordKey, RecordKind,
             RecordUpdate, RouteRecord, RouteRule, ServiceParent,
         },
-        kubernetes::{PortProtocol, RouteChanges, ServiceRoute},
+        kubernetes::{PortProtocol, RouteChanges, ServiceRoute, SliceEndpoint},
+        route_memory::{ENDPOINT_BYTES, OpenRouteLimit},
     },
 };
 use proptest::prelude::*;
@@ -67,8 +68,14 @@ fn route_key(namespace: &str, parent: &str) -> RecordKey {
 
 /// Attaches the route `NAMESPACE/PARENT` to port 80 of `shop/PARENT`.
 fn route_command(namespace: &str, parent: &str, weights: &[(&str, u32)]) -> Command {
+    let record = route_record(namespace, &object("shop", parent), weights);
+    record_command(route_key(namespace, parent), record)
+}
+
+/// The backends are in the parent's namespace.
+fn route_record(namespace: &str, parent: &ObjectName, weights: &[(&str, u32)]) -> RouteRecord {
     let backend = |name| BackendReference {
-        service: object("shop", name),
+        service: object(&parent.namespace, name),
         port: 80,
         protocol: PortProtocol::Http,
     };
@@ -77,15 +84,19 @@ fn route_command(namespace: &str, parent: &str, weights: &[(&str, u32)]) -> Comm
         weight,
         ..<_>::default()
     };
-    let (name, splits) = (format!("{parent}.{namespace}/1"), weights.iter().map(split).collect());
+    let (name, splits) =
+        (format!("{}.{namespace}/1", parent.name), weights.iter().map(split).collect());
     let actions = Encoded(v1::GatewayRoute { name, splits, ..<_>::default() });
-    let record = RouteRecord {
+    RouteRecord {
         rules: vec![RouteRule { matches: vec![Encoded::default()], actions }],
         backends: weights.iter().map(|(name, _)| backend(name)).collect(),
-        services: vec![ServiceParent { service: object("shop", parent), port: 80 }],
+        services: vec![ServiceParent { service: parent.clone(), port: 80 }],
         ..RouteRecord::default()
-    };
-    let (key, record) = (route_key(namespace, parent), Arc::new(Record::Route(record)));
+    }
+}
+
+fn record_command(key: RecordKey, record: RouteRecord) -> Command {
+    let record = Arc::new(Record::Route(record));
     let updated = vec![RecordUpdate { key, digest: String::new(), record }];
     Command::GatewayRecords(Box::new(RecordChanges {
         cluster: "east".into(),
@@ -104,10 +115,14 @@ fn snapshot(state: &State, namespace: &str, options: CompileOptions<'_>) -> Watc
     TestStream::default().next_update(state, &caller_in(namespace), options).0.unwrap()
 }
 
+fn decode_routes(host: &v1::VirtualHost) -> Vec<v1::GatewayRoute> {
+    <v1::VirtualHost as prost::Message>::decode(&*host.encoded_routes).unwrap().routes
+}
+
 /// Describes each split as `ROUTE: WEIGHT -> ENDPOINTS`, or with `denied` for the endpoints.
 fn describe(snapshot: &WatchResponse) -> Vec<String> {
     let mut lines = Vec::new();
-    for route in snapshot.virtual_hosts.iter().flat_map(|host| &host.routes) {
+    for route in snapshot.virtual_hosts.iter().flat_map(decode_routes) {
         for split in &route.splits {
             let backend = snapshot.upstreams.iter().find(|it| it.id == split.backend).unwrap();
             let endpoints =
@@ -192,6 +207,61 @@ fn service_outside_the_mesh_keeps_its_other_ports() {
     assert_eq!(describe(&snapshot(&state, "shop", TEST_OPTIONS)), ["b.shop/1: 1 -> "]);
 }
 
+/// Stores a Service without sidecars, whose route to itself needs `percent` of a namespace's limit.
+fn large_open_service(namespace: &str, name: &str, percent: usize, created: i64) -> [Command; 2] {
+    let count = OpenRouteLimit::Namespace.bytes() * percent / 100 / ENDPOINT_BYTES;
+    let endpoint = |at: usize| SliceEndpoint {
+        address: [10, 1, (at >> 8) as u8, at as u8].into(),
+        ..ready_endpoint(0, "")
+    };
+    let route = ServiceRoute {
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        ports: named_ports(&[("http", 80)]),
+        slices: vec![endpoint_slice("1", &[("http", 8080)], (0..count).map(endpoint).collect())],
+        ..api_service_route(Vec::new())
+    };
+    let mut record = route_record(namespace, &object(namespace, name), &[(name, 1)]);
+    record.created = created;
+    [store_route_command("east", route), record_command(route_key(namespace, name), record)]
+}
+
+fn routed_services(state: &State, namespace: &str) -> Vec<String> {
+    let hosts = snapshot(state, namespace, CLOSED).virtual_hosts;
+    hosts.iter().map(|it| it.id.split(':').next().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn open_routes_above_a_limit_reach_only_their_own_namespace() {
+    let of_shop = [("new", 40, 3), ("old", 70, 1), ("small", 10, 4)]
+        .map(|(name, percent, created)| large_open_service("shop", name, percent, created));
+    let of_others = (1..=4).map(|at| large_open_service(&format!("n{at}"), "a", 90, 10 + at));
+    let mut state = state_with(of_shop.into_iter().chain(of_others).flatten());
+    assert_eq!(routed_services(&state, "team"), ["n1/a", "n2/a", "n3/a", "shop/old", "shop/small"]);
+    assert!(routed_services(&state, "shop").contains(&"shop/new".to_owned()));
+    let routes = inspect(&state, |it| report_routes(it, None)).0.routes;
+    let omitted = routes.iter().filter_map(|it| Some((it.route.to_string(), it.exceeded_limit?)));
+    let expected = [
+        ("HTTPRoute n4/a", OpenRouteLimit::Cluster),
+        ("HTTPRoute shop/new", OpenRouteLimit::Namespace),
+    ];
+    assert_eq!(Vec::from_iter(omitted), expected.map(|(name, limit)| (name.to_owned(), limit)));
+
+    for (namespace, expected) in [("team", Some(OpenRouteLimit::Namespace)), ("shop", None)] {
+        register(&mut state, "n1", caller_in(namespace), CheckStatus::Passing);
+        assert_eq!(explain(&state, "web", "new.shop").attached.unwrap().exceeded_limit, expected);
+    }
+}
+
+#[test]
+fn routes_share_a_backend() {
+    let second = [service_command("c", &[]), route_command("shop", "c", &[("b", 1)])];
+    let sent = snapshot(&state_with(canary().into_iter().chain(second)), "shop", TEST_OPTIONS);
+    let is_backend =
+        |it: &&Upstream| it.service_port.as_ref().is_some_and(|it| it.role() == Role::Backend);
+    assert_eq!((describe(&sent).len(), sent.upstreams.iter().filter(is_backend).count()), (3, 2));
+}
+
 fn inspect<T>(state: &State, read: impl FnOnce(Inspection<'_>) -> T) -> T {
     read(Inspection { state, datacenter: "dc1", remote: None, viewer: None, is_expired: &|| false })
 }
@@ -208,7 +278,7 @@ fn backend_follows_its_resolver_but_not_its_splitter() {
     register(&mut state, "n1", sidecar_for_service("spare", 21000), CheckStatus::Passing);
     let sent = snapshot(&state, "shop", TEST_OPTIONS);
     assert_eq!(describe(&sent), ["a.shop/1: 9 -> stable", "a.shop/1: 1 -> spare"]);
-    let redirected = sent.routings.iter().find(|it| it.upstream == "shop/a>shop/b:80:http");
+    let redirected = sent.routings.iter().find(|it| it.upstream == "shop/b:80:http");
     assert_eq!(redirected.unwrap().routes[0].request_timeout_ms, 2000);
     let [overridden] = &inspect(&state, overridden_entries)[..] else { panic!("one entry") };
     assert_eq!((&*overridden.kind, &*overridden.name), ("service-splitter", "stable"));
@@ -310,6 +380,11 @@ fn generated_command(kind: u8, [first, second]: [&str; 2], flag: bool) -> Comman
             );
             register_command(&name, pod_proxy(&name, "10.1.1.1"), status)
         }
+        11 | 12 => {
+            let [service, route] =
+                large_open_service("shop", first, 55, second.as_bytes()[0].into());
+            if kind == 11 { service } else { route }
+        }
         _ => upsert_entry_command(
             json!({"Kind": "mesh", "TransparentProxy": {"MeshDestinationsOnly": flag}}),
         ),
@@ -339,7 +414,7 @@ proptest! {
     /// Every change must wake the stream, and its updates must add up to a restored server's snapshot.
     #[test]
     fn updates_of_attached_routes_equal_a_snapshot(
-        commands in proptest::collection::vec((0..12_u8, "[abc]", "[abc]", any::<bool>()), 0..40),
+        commands in proptest::collection::vec((0..14_u8, "[abc]", "[abc]", any::<bool>()), 0..40),
         default_allow in any::<bool>(),
     ) {
         let options = CompileOptions { default_allow, ..TEST_OPTIONS };
@@ -353,7 +428,7 @@ proptest! {
             let is_woken = topics.iter().any(|topic| touched.contains(topic));
             prop_assert!(is_woken || update.is_none(), "{:?}", update);
             received.apply(update.unwrap_or_default());
-            let splits = received.1.values().flat_map(|it| &it.routes).flat_map(|it| &it.splits);
+            let splits = received.1.values().flat_map(decode_routes).flat_map(|it| it.splits);
             prop_assert!(splits.into_iter().all(|split| received.0.contains_key(&split.backend)));
             topics = watched;
         }

@@ -17,7 +17,7 @@ use lictor_api::{
     },
 };
 use lictor_core::state::{
-    attached_route::is_open_to_all,
+    open_routes::is_open_to_all,
     service_route::{RouteKey, StoredRoute},
 };
 use lictor_rules::gateway::convert::timeout_millis;
@@ -25,7 +25,7 @@ use prost::Message as _;
 
 use super::TransparentListener;
 use crate::{
-    attached_routes::{PortRoutes, backend_id, routes_by_port, service_name},
+    attached_routes::{PortRoutes, routes_by_port, service_name},
     proxy::{
         cache::{SharedChain, UpstreamKey},
         config::{
@@ -33,7 +33,6 @@ use crate::{
             Upstreams,
         },
         endpoints::TargetSelector,
-        failover::MAX_ROUTED_ENDPOINTS,
         memo::Identity,
         service_route::{AddressedPort, CallerLocation, PortRoute, compile_port_routes},
         upstream_chain::UpstreamChain,
@@ -41,22 +40,19 @@ use crate::{
     routing::route_to_service,
 };
 
-/// The approximate memory use of a route, without its strings and lists.
-const ROUTE_BYTES: usize = 1024;
-
 impl TransparentListener {
-    /// Adds the attached routes of a Service and their backends, if the proxy may call the Service
-    /// or one of the backends. `routes` must already have the Service's own upstreams.
-    pub(super) fn add_attached_routes(&self, key: &RouteKey, routes: &mut Upstreams) {
-        let location = self.location.as_ref().filter(|location| location.cluster == key.cluster);
-        let Some((location, stored)) = location.zip(self.service_routes.get(key)) else { return };
-        let mut ports = routes_by_port(&self.attached_routes, key, &self.namespace);
-        ports.retain(|number, routes| {
-            stored.route.ports.iter().any(|it| it.port == *number) && self.may_use(key, routes)
-        });
-        if ports.is_empty() {
-            return;
-        }
+    /// Adds the attached routes of a Service, and returns their backends. `routes` must already have
+    /// the Service's own upstreams.
+    pub(super) fn add_attached_routes<'a>(
+        &'a self,
+        key: &'a RouteKey,
+        routes: &mut Upstreams,
+    ) -> BTreeSet<&'a BackendReference> {
+        let ports = self.usable_ports(key);
+        let service = self.location.as_ref().zip(self.service_routes.get(key));
+        let Some((location, stored)) = service.filter(|_| !ports.is_empty()) else {
+            return BTreeSet::new();
+        };
         let no_services = BTreeSet::new();
         let addressed =
             compile_port_routes(&stored.route, self.route_options(location, &no_services));
@@ -73,22 +69,38 @@ impl TransparentListener {
                 port.attached_routes = Some(list);
             }
         }
-        let backends = ports.values().flat_map(PortRoutes::backends);
-        let backends = BTreeMap::from_iter(backends.map(|it| (backend_id(key, it), it)));
-        let prefers_ipv6 = stored.route.cluster_ips.first().is_some_and(IpAddr::is_ipv6);
-        let mut endpoints = 0;
-        for (id, backend) in backends {
-            let mut upstream = self.build_backend(location, key, backend, prefers_ipv6);
-            endpoints += upstream.resolved.endpoint_count();
-            if endpoints > MAX_ROUTED_ENDPOINTS {
-                let reason = format!(
-                    "the routes of a Service lead to {MAX_ROUTED_ENDPOINTS} endpoints at most; use \
-                     fewer backends"
-                );
-                upstream.resolved = Arc::new(ResolvedUpstream::rejected(reason));
-            }
-            routes.insert(id, upstream);
-        }
+        ports.values().flat_map(PortRoutes::backends).collect()
+    }
+
+    /// Returns whether any of the proxy's routes leads to `backend`.
+    pub(super) fn uses_backend(&self, backend: &BackendReference) -> bool {
+        let Some(location) = &self.location else { return false };
+        let key = location.key_of(&backend.service);
+        self.attached_routes.parents_of(&key).any(|parent| {
+            self.usable_ports(parent)
+                .values()
+                .flat_map(PortRoutes::backends)
+                .any(|it| it == backend)
+        })
+    }
+
+    /// Adds the upstream of a backend, which all routes share.
+    pub(super) fn add_backend(&self, backend: &BackendReference, routes: &mut Upstreams) {
+        let upstream = self.location.as_ref().map(|it| self.build_backend(it, backend));
+        routes.extend(upstream.map(|it| (backend.id(), it)));
+    }
+
+    /// Returns the routes of a Service that the proxy gets, by port.
+    fn usable_ports<'a>(&'a self, key: &'a RouteKey) -> BTreeMap<u16, PortRoutes<'a>> {
+        let is_local = self.location.as_ref().is_some_and(|it| it.cluster == key.cluster);
+        let Some(stored) = self.service_routes.get(key).filter(|_| is_local) else {
+            return BTreeMap::new();
+        };
+        let mut ports = routes_by_port(&self.attached_routes, key, &self.namespace);
+        ports.retain(|number, routes| {
+            stored.route.ports.iter().any(|it| it.port == *number) && self.may_use(key, routes)
+        });
+        ports
     }
 
     fn may_use(&self, parent: &RouteKey, routes: &PortRoutes<'_>) -> bool {
@@ -100,6 +112,7 @@ impl TransparentListener {
         may_call(parent)
             || routes.backends().any(|backend| may_call(&parent.sibling(&backend.service)))
             || !self.mesh_destinations_only
+                && routes.exceeded_limit(&self.open_routes, parent, &self.namespace).is_none()
                 && routes.0.iter().any(|it| is_open_to_all(&self.service_routes, parent, it.route))
     }
 
@@ -114,10 +127,10 @@ impl TransparentListener {
         let key = (parent.clone(), port, namespace.unwrap_or_default());
         let records = routes.0.iter().map(|it| Identity::of(it.record)).collect();
         cache.attached_routes.get(key, records, || {
-            let routes = routes.expand(parent);
-            let encoded = Vec::from_iter(routes.iter().map(v1::GatewayRoute::encode_to_vec));
-            let bytes = encoded.iter().map(|it| ROUTE_BYTES + 4 * it.len()).sum();
-            (AttachedRouteList { routes: routes.into(), hash: cache.hash(encoded) }, bytes)
+            let host = v1::VirtualHost { routes: routes.expand(), ..<_>::default() };
+            let encoded = Arc::<[u8]>::from(host.encode_to_vec());
+            let (hash, bytes) = (cache.hash(&encoded), encoded.len());
+            (AttachedRouteList { encoded, hash }, bytes)
         })
     }
 
@@ -130,14 +143,8 @@ impl TransparentListener {
         self.build_route(RouteMatch::ServicePort(port), name, resolved, &self.settings_for(name))
     }
 
-    fn build_backend(
-        &self,
-        location: &CallerLocation,
-        parent: &RouteKey,
-        backend: &BackendReference,
-        prefers_ipv6: bool,
-    ) -> Upstream {
-        let key = parent.sibling(&backend.service);
+    fn build_backend(&self, location: &CallerLocation, backend: &BackendReference) -> Upstream {
+        let key = location.key_of(&backend.service);
         let port = ServicePort { port: backend.port, role: Role::Backend, ..<_>::default() };
         let Some(stored) = self.service_routes.get(&key) else {
             return self.build_port(&service_host(&key.name), port, Arc::default());
@@ -151,10 +158,11 @@ impl TransparentListener {
         let name = allowed.get(name.as_str()).or(allowed.first()).map_or(name.as_str(), |it| *it);
         let location = location.relevant_to(&stored.route);
         let ports = Box::new(self.ports_key(&key, location.clone(), &allowed, chain.as_deref()));
-        let cache_key = UpstreamKey::RouteBackend { ports, backend: backend.clone(), prefers_ipv6 };
+        let cache_key = UpstreamKey::RouteBackend { ports, backend: backend.clone() };
         let inputs = self.view.service_inputs(stored, chain.as_ref());
         let resolved = self.view.resolve_once(cache_key, inputs, || {
             let options = self.route_options(&location, &allowed);
+            let prefers_ipv6 = stored.route.cluster_ips.first().is_some_and(IpAddr::is_ipv6);
             let found = PortRoute::of_backend(&stored.route, backend.port, prefers_ipv6, options);
             let Some(found) = found.map(|it| it.at_cluster_ip(&stored.route)) else {
                 return ResolvedUpstream::default();

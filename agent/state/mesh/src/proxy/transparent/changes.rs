@@ -33,18 +33,29 @@ impl TransparentListener {
             (Some(old), Some(new)) if new.has_same_inputs(old) => new.possibly_changed_since(old),
             _ => ServicesToCompare::from_listeners(old.into_iter().chain(new)),
         };
-        [old, new].map(|listener| {
-            let mut routes = Upstreams::new();
-            let Some(listener) = listener else { return routes };
+        let mut versions = [old, new].map(|listener| {
+            let (mut routes, mut backends) = (Upstreams::new(), BTreeSet::new());
+            let Some(listener) = listener else { return (routes, backends) };
             for service in &candidates.services {
                 listener.add_mesh_service_routes(service, &mut routes);
             }
             for key in &candidates.kubernetes_services {
                 listener.add_kubernetes_service_routes(key, &mut routes);
-                listener.add_attached_routes(key, &mut routes);
+                backends.extend(listener.add_attached_routes(key, &mut routes));
             }
-            routes
-        })
+            (routes, backends)
+        });
+        let compared = &versions[0].1 | &versions[1].1;
+        for (listener, (routes, used)) in [old, new].into_iter().zip(&mut versions) {
+            let Some(listener) = listener else { continue };
+            // An unchanged route can keep a backend that a changed route has lost.
+            for backend in
+                compared.iter().filter(|it| used.contains(*it) || listener.uses_backend(it))
+            {
+                listener.add_backend(backend, routes);
+            }
+        }
+        versions.map(|(routes, _)| routes)
     }
 
     fn possibly_changed_since(&self, before: &Self) -> ServicesToCompare {
@@ -98,6 +109,7 @@ impl TransparentListener {
         let parents =
             self.attached_routes.changed_parents(&before.attached_routes, &kubernetes_services);
         kubernetes_services.extend(parents);
+        kubernetes_services.extend(self.open_routes.changed_since(&before.open_routes));
         ServicesToCompare { services, kubernetes_services }
     }
 

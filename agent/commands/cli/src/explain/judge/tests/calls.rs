@@ -131,6 +131,23 @@ fn rejections_by_attached_routes_are_compared_with_the_current_rules() {
 }
 
 #[test]
+fn attached_routes_that_forward_nothing_are_reported() {
+    let forwarding = json!({"Name": "db.shop/1", "Splits": [healthy_split()]});
+    let redirect = json!({"Name": "db.shop/2", "RedirectStatus": 301});
+    for (rules, attached, expected) in [
+        (json!([forwarding, redirect]), json!({}), Verdict::Ok),
+        (json!([redirect]), json!({}), Verdict::Warning),
+        (json!([forwarding]), json!({"ExceededLimit": "Cluster"}), Verdict::Broken),
+    ] {
+        let mut facts = healthy_facts();
+        let routing = json!({"Protocol": "http", "Routes": rules, "Attached": attached});
+        facts.routing = Ok(Some(from_json(routing)));
+        let findings = evaluate_facts(&facts).into_iter().filter(|it| it.subject == "route");
+        assert_eq!(findings.map(|it| it.verdict).max(), Some(expected), "{rules} {attached}");
+    }
+}
+
+#[test]
 fn denials_that_the_configuration_does_not_show_are_broken() {
     let external = [row("web", "external_denied", 100)];
     assert_eq!(verdict(healthy_split(), &external, false), Verdict::Broken);

@@ -1,16 +1,15 @@
-//! A mock Kubernetes API server, which confirms the token of the [pod](super::pod). It also saves
-//! the published roots, as the kubelet does.
+//! A mock Kubernetes API server, which confirms the token of one pod. It also saves the published
+//! roots, as the kubelet does.
 
 use std::{
     fs,
-    net::{Ipv4Addr, SocketAddrV4},
-    path::Path,
+    net::SocketAddr,
+    path::{Path, PathBuf},
     sync::{Arc, LazyLock},
 };
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use harness::Machine;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -21,31 +20,32 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use super::pod::{NAMESPACE, POD_NAME, ROOTS_FILE};
-
-/// The primary's caller machine, which no fault cuts off.
-const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 14), 6443);
+pub(crate) const NAMESPACE: &str = "prod";
+/// Also the pod's UID and ServiceAccount.
+pub(crate) const POD_NAME: &str = "cart";
+/// In the mesh model, the primary's caller machine, which no fault cuts off.
+pub(crate) const MODEL_ADDRESS: &str = "10.0.0.14";
 const AUDIENCE: &str = "lictor";
 
-static CERTIFICATE: LazyLock<CertifiedKey<KeyPair>> =
-    LazyLock::new(|| rcgen::generate_simple_self_signed([ADDRESS.ip().to_string()]).unwrap());
+static CERTIFICATE: LazyLock<CertifiedKey<KeyPair>> = LazyLock::new(|| {
+    rcgen::generate_simple_self_signed([MODEL_ADDRESS, "127.0.0.1"].map(str::to_owned)).unwrap()
+});
 
 /// Returns an unsigned token with the claims that a server checks before its review.
-pub(super) fn token() -> String {
+pub(crate) fn token() -> String {
     let claims = json!({"iss": "mock", "aud": AUDIENCE, "exp": u32::MAX});
     format!("e30.{}.c2ln", BASE64_URL_SAFE_NO_PAD.encode(claims.to_string()))
 }
 
-pub(super) fn server_settings() -> Value {
+pub(crate) fn server_settings(address: SocketAddr) -> Value {
     json!({"kubernetes": {
-        "host": format!("https://{ADDRESS}"), "ca_cert": CERTIFICATE.cert.pem(),
+        "host": format!("https://{address}"), "ca_cert": CERTIFICATE.cert.pem(),
         "service_account_jwt": token(),
         "namespace": "lictor", "operator_service_account": "lictor/operator",
     }})
 }
 
-/// The server ends with its machine.
-pub(super) fn start(machine: &Machine) {
+pub(crate) async fn serve(listener: TcpListener, roots: PathBuf) {
     let key = PrivatePkcs8KeyDer::from(CERTIFICATE.signing_key.serialize_der());
     let config = ServerConfig::builder_with_provider(lictor_api::tls::provider())
         .with_safe_default_protocol_versions()
@@ -53,18 +53,14 @@ pub(super) fn start(machine: &Machine) {
         .with_no_client_auth()
         .with_single_cert(vec![CERTIFICATE.cert.der().clone()], key.into());
     let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
-    let listener = machine.local().run(TcpListener::bind(ADDRESS)).unwrap();
-    let roots = machine.dir().join(ROOTS_FILE);
-    machine.local().spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            let (handshake, roots) = (acceptor.accept(stream), roots.clone());
-            tokio::spawn(async move {
-                let stream = TokioIo::new(handshake.await?);
-                let service = service_fn(|request| respond(request, &roots));
-                anyhow::Ok(http1::Builder::new().serve_connection(stream, service).await?)
-            });
-        }
-    });
+    while let Ok((stream, _)) = listener.accept().await {
+        let (handshake, roots) = (acceptor.accept(stream), roots.clone());
+        tokio::spawn(async move {
+            let stream = TokioIo::new(handshake.await?);
+            let service = service_fn(|request| respond(request, &roots));
+            anyhow::Ok(http1::Builder::new().serve_connection(stream, service).await?)
+        });
+    }
 }
 
 async fn respond(
