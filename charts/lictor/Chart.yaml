@@ -51,6 +51,11 @@ annotations:
       name: serviceintentions.consul.hashicorp.com
       displayName: Service intentions
       description: Allows or denies connections to a service
+    - kind: GatewayAccessPolicy
+      version: v1alpha1
+      name: gatewayaccesspolicies.lictor.dev
+      displayName: Gateway access policy
+      description: Networks, rate limits, JWTs and external authorization for Gateways and routes
     - kind: JWTProvider
       version: v1alpha1
       name: jwtproviders.consul.hashicorp.com

@@ -20,6 +20,7 @@ mod watchdog;
 
 use std::{
     collections::{BTreeMap, HashMap},
+    io,
     net::SocketAddr,
     ops::Range,
     sync::Arc,
@@ -29,7 +30,9 @@ use std::{
 use lictor_api::mesh::v1::{self, reported_problem::Code};
 use lictor_rules::gateway::HostMap;
 use lictor_runtime::accept::{ConnectionLimiter, WhenFull};
-use lictor_sidecar_authorization::{Connector, JwtProviders};
+use lictor_sidecar_authorization::{
+    Connector, DialBackend, JwtProviders, access_policy::AccessPolicies,
+};
 use lictor_sidecar_base::{
     capacity::{Amount, Capacity},
     drain::Drain,
@@ -43,6 +46,7 @@ use lictor_sidecar_net::{
     },
 };
 use lictor_sidecar_telemetry::metrics;
+use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
 use tokio::{sync::watch, time::sleep};
 
@@ -55,6 +59,7 @@ use self::{
 use crate::{
     config::Limits,
     control::{
+        problems::problem,
         snapshot::Snapshot,
         state::{GatewayStatus, State},
     },
@@ -80,7 +85,8 @@ pub(crate) struct Gateway {
     tls: TlsBuilder,
     connector: Connector,
     policies: Arc<Policies>,
-    backends: Arc<Backends>,
+    /// Shared with the clients of authorization services.
+    backends: Arc<Mutex<Arc<Backends>>>,
     /// By port. The ports of invalid listeners are absent.
     listener_settings: BTreeMap<u32, Arc<ListenerSettings>>,
     /// The errors of the invalid listeners, by port.
@@ -123,6 +129,7 @@ impl Gateway {
             tls: TlsBuilder::new(limits.post_quantum),
             policies: Arc::new(Policies {
                 jwt_providers: JwtProviders::new(&[], None, &connector),
+                access: AccessPolicies::default(),
                 normalization: v1::RequestNormalization::default(),
             }),
             connector,
@@ -227,6 +234,8 @@ impl Gateway {
                 },
             ));
         }
+        let unusable = self.policies.access.first_problem();
+        problems.extend(unusable.map(|it| (ALWAYS, problem(Code::AccessPolicyUnusable, &it))));
         problems.sort_by_key(|(_, problem)| problem.code);
         problems
     }
@@ -283,7 +292,15 @@ impl Gateway {
 
     fn update_policies(&mut self) {
         let (previous, settings) = (&self.policies.jwt_providers, &self.settings);
+        let backends = Arc::clone(&self.backends);
+        let dial: DialBackend = Arc::new(move |id| {
+            let backend = backends.lock().get(id).cloned();
+            backend
+                .ok_or_else(|| io::Error::other("the gateway has no such backend"))?
+                .connect_locally()
+        });
         self.policies = Arc::new(Policies {
+            access: self.policies.access.updated(&settings.access_policies, &self.connector, &dial),
             jwt_providers: JwtProviders::new(
                 &settings.jwt_providers,
                 Some(previous),
@@ -321,8 +338,9 @@ impl Gateway {
     /// keep a removed backend alive.
     fn update_backends(&mut self, snapshot: &Snapshot) {
         let Environment { state, limits, drain, .. } = &*self.environment;
+        let known = Arc::clone(&self.backends.lock());
         let update = |(id, target): (&String, &Arc<lictor_sidecar_base::target::Target>)| {
-            let backend = self.backends.get(id.as_str()).cloned().unwrap_or_else(|| {
+            let backend = known.get(id.as_str()).cloned().unwrap_or_else(|| {
                 Arc::new(Outbound::new(
                     &target.service,
                     Arc::clone(state),
@@ -333,7 +351,7 @@ impl Gateway {
             backend.update(id, target, snapshot);
             (id.as_str().into(), backend)
         };
-        self.backends = Arc::new(snapshot.targets.iter().map(update).collect());
+        *self.backends.lock() = Arc::new(snapshot.targets.iter().map(update).collect());
     }
 
     /// This runs first, because a new listener may need the same address.
@@ -361,7 +379,7 @@ impl Gateway {
                 settings: Arc::clone(settings),
                 hosts,
                 hosts_source: Arc::clone(&snapshot.virtual_hosts),
-                backends: Arc::clone(&self.backends),
+                backends: Arc::clone(&self.backends.lock()),
                 policies: Arc::clone(&self.policies),
             });
             let port = self.ports.entry(*number).or_insert_with(|| Port {

@@ -26,6 +26,7 @@ mod router;
 mod routes;
 
 use std::{
+    io,
     net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
@@ -33,13 +34,17 @@ use std::{
 
 use lictor_copy::{Group, Work};
 use lictor_l7::server::ClientStream;
+use lictor_runtime::accept::{ConnectionLimiter, WhenFull};
 use lictor_sidecar_base::{
     count::{ConnectionCounter, ConnectionGuard},
     drain::Drain,
     outcome::{Class, Outcome, Side},
     target::Target,
 };
-use lictor_sidecar_net::listener::{Accepted, prepare_accepted, reset};
+use lictor_sidecar_net::{
+    listener::{Accepted, UNIX_PEER_ADDRESS, prepare_accepted, reset},
+    unix,
+};
 use lictor_sidecar_telemetry::{access_log::Record, traffic::Labels};
 use socket2::SockRef;
 use tokio::{net::TcpStream, sync::watch};
@@ -133,6 +138,19 @@ impl Outbound {
         let upstream = Arc::clone(&self);
         let find_router = || -> FindRouter { Box::new(move || upstream.http_routes()) };
         self.serve(accepted, Destination::Any, find_router)
+    }
+
+    /// Opens a connection to the upstream for the proxy's own requests.
+    pub(crate) fn connect_locally(self: Arc<Self>) -> io::Result<TcpStream> {
+        let ((client, stream), peer) = (unix::pair()?, UNIX_PEER_ADDRESS);
+        // The callers limit their own connections.
+        let slot = ConnectionLimiter::new(1, WhenFull::Refuse).try_take_connection_slot(peer.ip());
+        let tasks = self.drain.tasks.clone();
+        tasks.spawn_transient(
+            "local connection",
+            self.serve_listener(Accepted { stream, peer, slot }),
+        );
+        Ok(client)
     }
 
     /// Proxies one accepted connection and records its outcome. `find_router` is called if the

@@ -17,6 +17,8 @@
 #   http2        HTTP/2 on 4 connections with 16 streams each
 #   connections  32 clients with a full TLS handshake for each HTTP/1.1 request
 #   latency      evenly spaced HTTP/1.1 requests; includes the time of the client and the backend
+#   access       lictor only: CPU per HTTP/1.1 request with 10,000 networks and a rate limit, and
+#                without; with BEFORE, also of that build without rules
 #   hosts        lictor only: ROUTES (5,000) http-route entries with one host each, to 50 services;
 #                RSS, and the time until each of CHANGES (50) route changes takes effect
 #   paths        like hosts, but each entry has one path of the same host
@@ -150,6 +152,48 @@ gateway_mode_latency() {
   http_add_row "p99 latency at $GATEWAY_LATENCY_RATE requests/s, ms" gateway-latency p99 2
 }
 
+# The rules admit only the client's address, and its rate stays below their limit.
+gateway_write_access_rules() { # COUNT-OF-NETWORKS
+  local url=http://127.0.0.1:${HTTP_AGENT_PORT[lictor]}/v1/config
+  curl -sf --noproxy '*' "$url/api-gateway/gateway" |
+    jq --argjson count "$1" 'del(.Status) | .Listeners[0].Access = if $count == 0 then null else {
+      AllowedNetworks: ([range(1; $count) | "10.\(. / 256 | floor).\(. % 256).0/25"] + ["127.0.0.1"]),
+      RateLimit: {Requests: 1000000}} end' |
+    curl -sf --noproxy '*' -o /dev/null -X PUT --data-binary @- "$url" || http_fail "Writing the access rules failed."
+}
+
+gateway_measure_access_round() { # VARIANT BINARIES COUNT-OF-NETWORKS
+  local port=${GATEWAY_PORT[lictor]} status expected=200
+  gateway_write_access_rules "$3"
+  BIN=$2 gateway_start lictor "$GATEWAY_HOST" "$GATEWAY_PREFIX/body"
+  [ "$3" = 0 ] || expected=403
+  status=$(curl -sk --noproxy '*' --interface 127.0.0.2 -o /dev/null -w '%{http_code}' \
+    --connect-to ::127.0.0.1: "https://$GATEWAY_HOST:$port$GATEWAY_PREFIX/body")
+  [ "$status" = "$expected" ] || http_fail "Another client got the status $status; expected $expected."
+  http_warm_up "gateway-access-$1" lictor "$port" 8192
+  http_measure "gateway-access-$1" lictor "$port" "$SECONDS_EACH"
+  kill "${pids[lictor]}"
+  wait "${pids[lictor]}" || true
+}
+
+gateway_print_access_ratio() { # LABEL VARIANT BASELINE
+  paste "gateway-access-$2.cpu" "gateway-access-$3.cpu" | awk '{ print $1 / $2 }' > ratios
+  echo "CPU per request, $1: $(median < ratios) ($(spread < ratios))"
+}
+
+gateway_mode_access() {
+  local request_origin=https://$GATEWAY_HOST request_path=$GATEWAY_PREFIX/body
+  local h2load_options=(--npn-list http/1.1 -c 32 --connect-to "127.0.0.1:${GATEWAY_PORT[lictor]}")
+  gateway_start_mesh
+  for _ in $(seq "$ROUNDS"); do
+    gateway_measure_access_round rules "$BIN" 10000
+    gateway_measure_access_round plain "$BIN" 0
+    [ -z "${BEFORE:-}" ] || gateway_measure_access_round before "$BEFORE" 0
+  done
+  gateway_print_access_ratio "with access rules / without" rules plain
+  [ -z "${BEFORE:-}" ] || gateway_print_access_ratio "this build / BEFORE" plain before
+}
+
 gateway_measure_scale() { # SHAPE
   local routes=${ROUTES:-5000} write_seconds rss delays
   local scale=(python3 "$here/gateway_scale.py" --shape "$1" --routes "$routes" --changes "${CHANGES:-50}"
@@ -180,7 +224,7 @@ gateway_check_settings() { # MODE...
   local name
   for name in "$@"; do
     declare -F "gateway_mode_$name" > /dev/null ||
-      { echo "Unknown mode '$name'. Use http1, http2, connections, latency, downloads, upload, hosts or paths." >&2; exit 2; }
+      { echo "Unknown mode '$name'. Use http1, http2, connections, latency, access, downloads, upload, hosts or paths." >&2; exit 2; }
   done
   for name in "${pairs[@]}"; do
     [ -n "${GATEWAY_PORT[$name]:-}" ] ||
@@ -188,7 +232,7 @@ gateway_check_settings() { # MODE...
   done
   [[ $all_cores == *,* ]] || { echo "Only one core is available. The benchmark needs two." >&2; exit 2; }
   ! http_has_pair HAProxy || http_require haproxy
-  http_require h2load nginx openssl curl taskset ${PROFILE_DIR:+perf}
+  http_require h2load nginx openssl curl jq taskset ${PROFILE_DIR:+perf}
 }
 
 bench_gateway() {
@@ -197,7 +241,7 @@ bench_gateway() {
   local default_modes="http1 http2 connections latency downloads upload"
   local -A pids=() last_rate=()
   read -ra pairs <<< "${GATEWAYS:-lictor Envoy HAProxy nginx}"
-  [[ ${pairs[*]} != *lictor* ]] || default_modes+=" hosts paths"
+  [[ ${pairs[*]} != *lictor* ]] || default_modes+=" access hosts paths"
   read -ra modes <<< "${MODES:-$default_modes}"
   all_cores=$(python3 -c 'import os; print(*sorted(os.sched_getaffinity(0)), sep=",")')
   client_cores=${all_cores%,*}

@@ -8,11 +8,13 @@ use serde_yaml::Value;
 use crate::objects::{shipped, text, title};
 
 /// The operator's additional permissions with `gatewayAPI.enabled`.
-const GATEWAY_API_PERMISSIONS: [&str; 20] = [
+const GATEWAY_API_PERMISSIONS: [&str; 22] = [
     "clusterrolebindings mesh-system:mesh-cleanup-gateways: delete patch",
     "clusterroles mesh-system:mesh-cleanup-gateways: delete patch",
     "backendtlspolicies: list watch",
     "deployments: create delete get list patch watch",
+    "gatewayaccesspolicies: list watch",
+    "gatewayaccesspolicies/status: patch",
     "gatewayclasses: create",
     "gatewayclasses: list watch",
     "gatewayclasses/status: patch",

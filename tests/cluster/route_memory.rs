@@ -65,7 +65,7 @@ fn route(parent: &ObjectName, ports: u16, rules: usize, backends: &[ObjectName])
             ..<_>::default()
         };
         let matches = vec![Encoded(v1::HttpMatch { path, ..<_>::default() })];
-        RouteRule { matches, actions: Encoded(actions) }
+        RouteRule { matches, actions: Encoded(actions), ..<_>::default() }
     };
     RouteRecord {
         rules: (0..rules).map(rule).collect(),

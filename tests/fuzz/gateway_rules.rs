@@ -1,12 +1,14 @@
-//! Fuzz target for the rules of gateways: hosts, forwarded addresses, origins, rewrites and
-//! redirects.
+//! Fuzz targets for the rules of gateways: hosts, forwarded addresses, origins, rewrites, redirects
+//! and client networks.
 
 use std::net::{IpAddr, SocketAddr};
 
 use http::{HeaderMap, HeaderValue, Request, header, uri::PathAndQuery};
 use lictor_api::mesh::v1::{self, text_match::Comparison};
 use lictor_rules::{
-    gateway::{Client, Cors, HostMap, HostPattern, Route, RouteMatches, check_route},
+    gateway::{
+        Client, Cors, HostMap, HostPattern, NetworkFilter, Route, RouteMatches, check_route,
+    },
     normalize_request,
 };
 
@@ -101,4 +103,34 @@ fn check_path_change(mut route: v1::GatewayRoute, replacement: &str, target: &st
     if let Ok(location) = redirect.location(&request, true) {
         assert!(location.as_bytes().starts_with(b"https://a.test/"));
     }
+}
+
+/// The first line is an address. The others are allowed networks, or denied ones after a `!`.
+pub(crate) fn check_client_networks(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    let mut lines = text.split('\n');
+    let address = lines.next().and_then(|line| line.parse::<IpAddr>().ok());
+    let (denied, allowed): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with('!'));
+    let policy = v1::AccessPolicy {
+        allowed_networks: allowed.into_iter().map(str::to_owned).collect(),
+        denied_networks: denied.into_iter().map(|line| line[1..].to_owned()).collect(),
+        ..Default::default()
+    };
+    let (Ok(filter), Some(address)) = (NetworkFilter::compile(&policy), address) else { return };
+    let is_in = |list: &[String]| list.iter().any(|network| contains(network, address));
+    let is_allowed = policy.allowed_networks.is_empty() || is_in(&policy.allowed_networks);
+    assert_eq!(filter.admits(address), is_allowed && !is_in(&policy.denied_networks));
+}
+
+/// Compares the leading bits of two addresses of the same family.
+fn contains(network: &str, address: IpAddr) -> bool {
+    let (start, length) = network.split_once('/').unwrap_or((network, ""));
+    let start: IpAddr = start.parse().expect("an accepted network starts with an address");
+    let host_bits =
+        length.parse().map_or(0, |it: u32| if start.is_ipv4() { 32 - it } else { 128 - it });
+    let leading_bits = |address: IpAddr| match address.to_canonical() {
+        IpAddr::V4(it) => (4, u128::from(it.to_bits()).checked_shr(host_bits)),
+        IpAddr::V6(it) => (6, it.to_bits().checked_shr(host_bits)),
+    };
+    leading_bits(start) == leading_bits(address)
 }

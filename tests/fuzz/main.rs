@@ -84,6 +84,7 @@ targets! {
     header_template: http_rules::check_header_template, ["%", "%%", "REQ(", "START_TIME(", "%E3S", "f", ")", "DOWNSTREAM_", "DIRECT_", "LOCAL_PORT", "\r\n"];
     path_expression: http_rules::check_path_expression, ["(", ")", "|", "?", "*", "{0}", "(?i)", "(?x)", "[", "]", "-", "\\w", "\\Q", "\\E", "^"];
     gateway_rules: gateway_rules::check_gateway_rules, ["\n", "*", "*.", ".*", ".", "..", ":", ":80", "/", "%2e", "%2F", ";", "?", "[::1]", ", ", "A"];
+    client_networks: gateway_rules::check_client_networks, ["\n", "\n!", "/", "/0", "/8", "/32", "/96", "/128", "::", "::ffff:", ".0", "10.0.0.0", "0"];
     proxy_protocol: proxy_protocol::check_header_round_trip, ["PROXY ", "TCP4 ", "TCP6 ", "UNKNOWN", " ", "\r\n", "::ffff:", "65536", "\r\n\r\n\0\r\nQUIT\n", "!\u{11}\0\u{c}", "!!\0$"];
     pattern: pattern::check_go_regex_translation, ["(", ")", "|", "?", "*", "{2,}", "{", "(?i)", "(?U:", "(?P<n>", "[", "[^", "]", "-", "[:word:]", "\\", "\\w", "\\b", "\\Q", "\\E", "\\x{D800}", "\\p{^L}"];
     text_file: api::check_text_file_decoding, ["\u{feff}", "\0", "a\0b\0", "\r\n", "😀"];

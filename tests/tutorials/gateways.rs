@@ -4,11 +4,13 @@
 //! listeners.
 
 mod access;
+mod access_rules;
 mod certificates;
 mod changes;
 mod deployment;
 mod diagnosis;
 mod differential;
+mod external_auth;
 mod fixture;
 mod forwarding;
 mod http2_clients;
@@ -38,6 +40,7 @@ fn ingress_gateway_exposes_services() {
             ingress::mesh_certificate_follows_the_hosts,
             ingress::redirect_needs_no_services,
             ingress::intentions_apply_to_tcp,
+            access_rules::ingress_listener_and_service_rules_combine,
             deployment::nomad_gateway_starts_from_a_bootstrap_file,
         ]
     );
@@ -85,6 +88,39 @@ fn api_gateway_does_not_trust_its_clients() {
             forwarding::only_acme_routes_are_exempt_from_the_redirect,
             forwarding::access_log_describes_the_client,
             limits::max_connections_applies_to_each_client,
+        ]
+    );
+}
+
+#[test]
+fn api_gateway_applies_access_rules() {
+    let mut edge = Edge::start("api");
+    run_checks!(
+        &mut edge,
+        [
+            access_rules::listener_and_route_networks_combine,
+            access_rules::changed_list_applies_to_open_connections,
+            access_rules::each_client_has_its_own_rate,
+            access_rules::large_bodies_are_rejected,
+            access_rules::large_http2_body_is_rejected,
+            access_rules::tcp_listener_applies_networks_and_rate,
+            access_rules::invalid_rules_are_rejected,
+            external_auth::http_service_decides_each_request,
+            external_auth::grpc_service_decides_each_request,
+            external_auth::unusable_service_denies_only_its_route,
+        ]
+    );
+}
+
+#[test]
+#[ignore = "needs haproxy and micromamba"]
+fn access_rules_work_with_real_programs() {
+    let mut edge = Edge::start("api");
+    run_checks!(
+        &mut edge,
+        [
+            access_rules::rules_apply_to_the_client_behind_haproxy,
+            external_auth::oauth2_proxy_signs_users_in
         ]
     );
 }

@@ -20,6 +20,8 @@ pub enum FailureCause {
     AuthorizerFailed,
     /// The sidecar could not open a connection to its application.
     ApplicationUnreachable,
+    /// The request's body exceeds the limit of a gateway's access policy.
+    BodyTooLarge,
     /// The destination's proxy sent the result, and only that proxy has the details.
     Relayed,
     /// Any other cause, including one that only a newer version knows.
@@ -35,6 +37,7 @@ impl FailureCause {
             Self::AuthorizerDenied => "authorizer_denied",
             Self::AuthorizerFailed => "authorizer_failed",
             Self::ApplicationUnreachable => "application_unreachable",
+            Self::BodyTooLarge => "body_too_large",
             Self::Relayed => "relayed",
             Self::Unknown => "",
         }
@@ -107,6 +110,7 @@ mod tests {
             FailureCause::AuthorizerDenied,
             FailureCause::AuthorizerFailed,
             FailureCause::ApplicationUnreachable,
+            FailureCause::BodyTooLarge,
             FailureCause::Relayed,
             FailureCause::Unknown,
         ] {

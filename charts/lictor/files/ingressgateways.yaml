@@ -87,6 +87,95 @@ spec:
                 items:
                   description: One port of the gateway.
                   properties:
+                    access:
+                      description: Rules for the clients of all services of the listener.
+                      properties:
+                        allowedNetworks:
+                          description: Addresses or networks, such as `10.0.0.0/8`. Other clients are denied.
+                          items:
+                            maxLength: 4096
+                            type: string
+                          maxItems: 16384
+                          minItems: 1
+                          type: array
+                        deniedNetworks:
+                          description: Addresses or networks whose clients are denied, even if they are also allowed.
+                          items:
+                            maxLength: 4096
+                            type: string
+                          maxItems: 16384
+                          type: array
+                        externalAuth:
+                          description: A mesh service that decides each request.
+                          properties:
+                            allowedHeaders:
+                              description: Request headers for the service. HTTP also gets `Authorization`, and gRPC gets all by default.
+                              items:
+                                maxLength: 4096
+                                type: string
+                              maxItems: 64
+                              type: array
+                            allowedResponseHeaders:
+                              description: Headers of the service's response that the backend receives.
+                              items:
+                                maxLength: 4096
+                                type: string
+                              maxItems: 64
+                              type: array
+                            forwardBodyBytes:
+                              description: Number of bytes from the start of the body that the service receives.
+                              minimum: 0
+                              type: integer
+                            path:
+                              description: Text that precedes the request's path, such as `/check`.
+                              maxLength: 4096
+                              type: string
+                            protocol:
+                              description: '`http` (the default), or `grpc` for Envoy''s authorization API.'
+                              maxLength: 4096
+                              type: string
+                            service:
+                              description: Name of the service in the catalog, such as `sso` or `sso.NAMESPACE`.
+                              maxLength: 4096
+                              type: string
+                            timeout:
+                              description: Timeout for the decision, up to `1m`. The default is `5s`.
+                              maxLength: 32
+                              pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                              type: string
+                          required:
+                          - service
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        maxBodyBytes:
+                          description: Maximum size of a request's body.
+                          maximum: 9007199254740992
+                          minimum: 1
+                          type: integer
+                        rateLimit:
+                          description: Limits the requests of each client on each pod of the gateway.
+                          properties:
+                            burst:
+                              description: Number of requests that a client may send at once. The default is `requests`.
+                              maximum: 1000000000
+                              minimum: 1
+                              type: integer
+                            per:
+                              description: Length of the period, up to `24h`. The default is `1s`.
+                              maxLength: 32
+                              pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                              type: string
+                            requests:
+                              description: Number of requests in each period.
+                              maximum: 1000000000
+                              minimum: 1
+                              type: integer
+                          required:
+                          - requests
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
                     clients:
                       description: How the listener learns the address of its clients, and how it limits them.
                       properties:
@@ -148,6 +237,95 @@ spec:
                       items:
                         description: A service behind a listener.
                         properties:
+                          access:
+                            description: Rules for the service's clients, in addition to those of the listener.
+                            properties:
+                              allowedNetworks:
+                                description: Addresses or networks, such as `10.0.0.0/8`. Other clients are denied.
+                                items:
+                                  maxLength: 4096
+                                  type: string
+                                maxItems: 16384
+                                minItems: 1
+                                type: array
+                              deniedNetworks:
+                                description: Addresses or networks whose clients are denied, even if they are also allowed.
+                                items:
+                                  maxLength: 4096
+                                  type: string
+                                maxItems: 16384
+                                type: array
+                              externalAuth:
+                                description: A mesh service that decides each request.
+                                properties:
+                                  allowedHeaders:
+                                    description: Request headers for the service. HTTP also gets `Authorization`, and gRPC gets all by default.
+                                    items:
+                                      maxLength: 4096
+                                      type: string
+                                    maxItems: 64
+                                    type: array
+                                  allowedResponseHeaders:
+                                    description: Headers of the service's response that the backend receives.
+                                    items:
+                                      maxLength: 4096
+                                      type: string
+                                    maxItems: 64
+                                    type: array
+                                  forwardBodyBytes:
+                                    description: Number of bytes from the start of the body that the service receives.
+                                    minimum: 0
+                                    type: integer
+                                  path:
+                                    description: Text that precedes the request's path, such as `/check`.
+                                    maxLength: 4096
+                                    type: string
+                                  protocol:
+                                    description: '`http` (the default), or `grpc` for Envoy''s authorization API.'
+                                    maxLength: 4096
+                                    type: string
+                                  service:
+                                    description: Name of the service in the catalog, such as `sso` or `sso.NAMESPACE`.
+                                    maxLength: 4096
+                                    type: string
+                                  timeout:
+                                    description: Timeout for the decision, up to `1m`. The default is `5s`.
+                                    maxLength: 32
+                                    pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                                    type: string
+                                required:
+                                - service
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                              maxBodyBytes:
+                                description: Maximum size of a request's body.
+                                maximum: 9007199254740992
+                                minimum: 1
+                                type: integer
+                              rateLimit:
+                                description: Limits the requests of each client on each pod of the gateway.
+                                properties:
+                                  burst:
+                                    description: Number of requests that a client may send at once. The default is `requests`.
+                                    maximum: 1000000000
+                                    minimum: 1
+                                    type: integer
+                                  per:
+                                    description: Length of the period, up to `24h`. The default is `1s`.
+                                    maxLength: 32
+                                    pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                                    type: string
+                                  requests:
+                                    description: Number of requests in each period.
+                                    maximum: 1000000000
+                                    minimum: 1
+                                    type: integer
+                                required:
+                                - requests
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
                           cors:
                             description: Cross-origin resource sharing.
                             properties:

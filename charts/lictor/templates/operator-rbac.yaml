@@ -69,6 +69,11 @@ rules:
   - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes, tcproutes, referencegrants, backendtlspolicies], verbs: [list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status, grpcroutes/status, tcproutes/status], verbs: [patch]}
   {{- end }}
+  {{- if or .Values.gatewayAPI.enabled .Values.gatewayAPI.meshRoutes }}
+  # Read access policies and update their status.
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [list, watch]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies/status], verbs: [patch]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

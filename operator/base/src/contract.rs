@@ -211,3 +211,7 @@ pub const META_REVISION: &str = "k8s-revision";
 /// Finalizer that older releases set on ServiceIntentions. Consul on Kubernetes sets it on all
 /// kinds.
 pub const FORMER_FINALIZER: &str = "finalizers.consul.hashicorp.com";
+
+/// The API group and version of lictor's own kinds.
+pub const OWN_GROUP: &str = "lictor.dev";
+pub const OWN_VERSION: &str = "v1alpha1";

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 
 use crate::{
+    access_policy::IngressAccess,
     schema::{Duration, HeaderModifiers, NamespaceOrAny, Tenancy},
     service_defaults::PassiveHealthCheck,
 };
@@ -66,6 +67,8 @@ pub struct Listener {
     pub https_redirect: Option<HttpsRedirect>,
     /// Headers that the listener adds for all of its services.
     pub headers: Option<ListenerHeaders>,
+    /// Rules for the clients of all services of the listener.
+    pub access: Option<IngressAccess>,
 }
 
 /// Headers of a listener.
@@ -123,6 +126,8 @@ pub struct ExposedService {
     pub response_headers: Option<HeaderModifiers>,
     /// Cross-origin resource sharing.
     pub cors: Option<Cors>,
+    /// Rules for the service's clients, in addition to those of the listener.
+    pub access: Option<IngressAccess>,
     #[schemars(flatten)]
     pub limits: ServiceLimits,
 }

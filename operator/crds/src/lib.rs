@@ -1,4 +1,4 @@
-//! The custom resource kinds of `consul.hashicorp.com/v1alpha1`, and their CRDs.
+//! The custom resource kinds of `consul.hashicorp.com/v1alpha1`, and the CRDs of all kinds.
 //!
 //! Manifests written for Consul on Kubernetes apply unchanged. The controller uses [`KINDS`] and
 //! untyped objects. The structs in the submodules exist only so that `crdgen` can generate schemas,
@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access_policy;
 mod convert;
 pub mod ingress_gateway;
 pub mod jwt_provider;
@@ -205,13 +206,13 @@ impl Kind {
 
 /// Returns the file name and YAML text of each CRD.
 pub fn render_manifests() -> Result<Vec<(String, String)>, serde_yaml::Error> {
-    let file = |kind: &Kind| {
-        let mut definition = kind.definition();
+    let file = |(plural, mut definition): (&str, Value)| {
         definition.sort_all_objects();
         let text = serde_yaml::to_string(&definition)?;
-        Ok((format!("{}.yaml", kind.plural), format!("{GENERATED_FILE_HEADER}{text}")))
+        Ok((format!("{plural}.yaml"), format!("{GENERATED_FILE_HEADER}{text}")))
     };
-    KINDS.iter().map(file).collect()
+    let definitions = KINDS.iter().map(|kind| (kind.plural, kind.definition()));
+    definitions.chain([(access_policy::PLURAL, access_policy::definition())]).map(file).collect()
 }
 
 /// The chart directory that holds the CRD files.

@@ -25,6 +25,7 @@ use crate::{
     inputs::Inputs,
     objects::GROUP,
     outputs::{BackendUse, Outputs},
+    protection::Protector,
     route::Route,
 };
 
@@ -36,7 +37,7 @@ type Bindings<'a> = BTreeMap<(usize, usize), Vec<&'a str>>;
 /// Adds the records and statuses of all routes. An older route wins every conflict.
 pub(super) fn attach_routes<'a>(
     inputs: Inputs<'a>,
-    grants: &Grants<'_>,
+    grants: &Grants<'a>,
     gateways: &mut [ManagedGateway<'a>],
     outputs: &mut Outputs,
 ) {
@@ -49,6 +50,8 @@ pub(super) fn attach_routes<'a>(
     let mut routes: Vec<&'a Route> = kinds.into_iter().flat_map(BTreeMap::values).collect();
     routes.sort_by_key(|&route| (route.created, &route.key.name));
     let tls_backends = TlsBackends::new(inputs.tls_policies);
+    let mut protector = Protector::new(inputs, grants, &tls_backends);
+    gateways.iter_mut().for_each(|gateway| protector.protect_gateway(gateway));
     let mut attacher = ServiceAttacher::new(inputs, &routes);
     for route in routes {
         let mut parents = find_parents(route, inputs, &positions, gateways);
@@ -68,10 +71,12 @@ pub(super) fn attach_routes<'a>(
         let has_other_callers =
             !parents.is_empty() || services.iter().any(|it| it.is_local_to(route));
         let grants = has_other_callers.then_some(grants);
-        let (mut record, unresolved) =
+        let (mut record, mut unresolved) =
             resolve_backends(route, inputs.services, grants, &tls_backends);
         if !record.rules.is_empty() {
             record.attachments = attachments(&bindings(&parents), gateways);
+            let denial = protector.protect_route(route, &mut record, !parents.is_empty());
+            unresolved = unresolved.or(denial);
             attacher.admit(route, &mut record, &mut services);
             limits::admit(&mut record, &mut parents, gateways);
         }
@@ -87,6 +92,7 @@ pub(super) fn attach_routes<'a>(
             outputs.records.insert(route.key.clone(), Arc::new(Record::Route(record)));
         }
     }
+    protector.finish(outputs);
 }
 
 fn find_parents<'a>(

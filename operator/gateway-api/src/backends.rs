@@ -29,7 +29,9 @@ pub(super) fn resolve_backends(
         let mut template = rule.template.clone();
         for (index, backend) in rule.backends.iter().enumerate() {
             let resolved = match backend {
-                Ok(backend) => resolve(&route.key, backend, services, grants, tls_backends),
+                Ok(backend) => {
+                    resolve(&route.key, route.key.kind, backend, services, grants, tls_backends)
+                }
                 Err(problem) => Err(problem.clone()),
             };
             let split = template.as_mut().and_then(|it| it.actions.0.splits.get_mut(index));
@@ -54,8 +56,10 @@ pub(super) fn resolve_backends(
     (RouteRecord { created: route.created, rules, backends, ..RouteRecord::default() }, unresolved)
 }
 
-fn resolve(
+/// Resolves a reference from the object `route`. `traffic` is the kind of route that has its protocol.
+pub(super) fn resolve(
     route: &RecordKey,
+    traffic: RecordKind,
     Backend { service: name, port }: &Backend,
     services: &ObjectMap<BackendService>,
     grants: Option<&Grants<'_>>,
@@ -86,7 +90,7 @@ fn resolve(
         );
         return Err(invalid("UnsupportedProtocol", &problem));
     }
-    let protocol = match (route.kind, found.declared) {
+    let protocol = match (traffic, found.declared) {
         (RecordKind::TcpRoute, _) => PortProtocol::Tcp,
         (_, Some(PortProtocol::Tcp)) => {
             let problem = format!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use lictor_api::types::gateway_api::{ObjectName, RecordKind};
+use lictor_operator_base::contract::OWN_GROUP;
 use lictor_validation::quote;
 
 use crate::{
@@ -30,7 +31,7 @@ impl<'a> Grants<'a> {
             let problem = check_grant(&grant.spec).err().map(|problem| {
                 format!("the ReferenceGrant {} has no effect: {}", quote(name), problem.message)
             });
-            for from in grant.spec.from.iter().filter(|it| it.group == GROUP) {
+            for from in grant.spec.from.iter().filter(|it| it.group == group_of(&it.kind)) {
                 let direction = (from.namespace.as_str(), from.kind.as_str(), namespace.as_str());
                 let targets = index.targets.entry(direction).or_default();
                 for GrantTarget { kind, name, .. } in
@@ -74,6 +75,10 @@ impl<'a> Grants<'a> {
             format!("access to the {kind} {} is not granted: {fix}", quote_object(target));
         Err(Problem::new("RefNotPermitted", message))
     }
+}
+
+fn group_of(kind: &str) -> &'static str {
+    if kind == RecordKind::GatewayAccessPolicy.as_str() { OWN_GROUP } else { GROUP }
 }
 
 fn check_grant(spec: &GrantSpec) -> Result<(), Problem> {

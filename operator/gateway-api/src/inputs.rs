@@ -19,6 +19,7 @@ use lictor_operator_base::{
 
 use crate::{
     objects::{BackendTlsPolicy, Gateway, GatewayClass, ReferenceGrant},
+    policy::Policy,
     route::Route,
     workload::WorkloadState,
 };
@@ -38,6 +39,9 @@ pub struct Inputs<'a> {
     pub tcp_routes: &'a ObjectMap<Route>,
     pub grants: &'a ObjectMap<ReferenceGrant>,
     pub tls_policies: &'a ObjectMap<BackendTlsPolicy>,
+    pub access_policies: &'a ObjectMap<Policy>,
+    /// The lowercase names of the servers' JWT providers, if they are known.
+    pub jwt_providers: Option<&'a BTreeSet<String>>,
     pub services: &'a ObjectMap<BackendService>,
     pub namespace_labels: &'a ObjectMap<BTreeMap<String, String>>,
     /// The results of [`read_certificate`](super::read_certificate) for

@@ -23,7 +23,9 @@ mod listener;
 mod names;
 pub mod objects;
 mod outputs;
+mod policy;
 mod problem;
+mod protection;
 mod retired;
 mod route;
 mod status;
@@ -37,9 +39,12 @@ pub use self::{
     inputs::{BackendService, Inputs, ObjectMap, RouteConflicts, ServiceConflicts},
     names::requested_name,
     outputs::{BackendUse, Outputs},
+    policy::Policy,
     retired::retired_statuses,
     route::Route,
-    status::{class_status_update, gateway_status_update, route_status_update},
+    status::{
+        class_status_update, gateway_status_update, policy_status_update, route_status_update,
+    },
     translate::translate,
     workload::{WorkloadProblem, WorkloadSpec, WorkloadState},
 };

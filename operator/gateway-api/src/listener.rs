@@ -70,6 +70,7 @@ impl<'a> Listener<'a> {
             protocol,
             hostname: spec.hostname.clone(),
             certificates: names,
+            policies: Vec::new(),
         });
         Self {
             spec,

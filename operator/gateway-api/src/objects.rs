@@ -3,6 +3,7 @@
 //! INVARIANT: every object that a CRD accepts deserializes, because one failure stops the watch.
 //! Enumerations are therefore strings, numbers are `i64`, and all fields have defaults.
 
+mod access_policy;
 mod fields;
 mod gateway;
 mod route;
@@ -17,12 +18,13 @@ use kube::{
 use lictor_operator_base::contract::GATEWAY_CONTROLLER;
 use serde::{Deserialize, Serialize};
 
-pub use self::{fields::*, gateway::*, route::*, status::*};
+pub use self::{access_policy::*, fields::*, gateway::*, route::*, status::*};
 
 pub type GatewayClass = Object<GatewayClassSpec, GatewayClassStatus>;
 pub type Gateway = Object<GatewaySpec, GatewayStatus>;
 pub type ReferenceGrant = Object<GrantSpec, Fields>;
 pub type BackendTlsPolicy = Object<PolicySpec, Fields>;
+pub type GatewayAccessPolicy = Object<AccessPolicySpec, PolicyStatus>;
 pub type HttpRoute = Object<RouteSpec<HttpMatch>, RouteStatus>;
 pub type GrpcRoute = Object<RouteSpec<GrpcMatch>, RouteStatus>;
 pub type TcpRoute = Object<RouteSpec<Fields>, RouteStatus>;

@@ -11,7 +11,7 @@ use lictor_api::types::gateway_api::{ObjectName, Record, RecordKey};
 use crate::{
     conditions::{IGNORED_BY_CALLERS, NO_WEIGHTED_BACKEND, PARTIALLY_INVALID, UNSUPPORTED_FIELD},
     inputs::ObjectMap,
-    objects::{Condition, GatewayClassStatus, GatewayStatus, RouteParentStatus},
+    objects::{Condition, GatewayClassStatus, GatewayStatus, PolicyStatus, RouteParentStatus},
     workload::WorkloadSpec,
 };
 
@@ -28,12 +28,13 @@ pub struct Outputs {
     /// Has an empty list for a route whose status still has entries of this controller although
     /// none of its parents belongs to it. Omits the other routes of other controllers.
     pub route_statuses: BTreeMap<RecordKey, Vec<RouteParentStatus>>,
-    /// One for each route record.
+    pub policy_statuses: ObjectMap<PolicyStatus>,
+    /// One for each route record, and for each authorization service.
     pub backend_uses: Vec<BackendUse>,
 }
 
 impl Outputs {
-    /// Returns `KIND NAMESPACE/NAME (REASON)` for each Gateway and route with a problem.
+    /// Returns `KIND NAMESPACE/NAME (REASON)` for each Gateway, policy and route with a problem.
     pub fn unhealthy_objects(&self) -> impl Iterator<Item = String> {
         let is_problem = |it: &&Condition| {
             it.status == "False"
@@ -46,10 +47,17 @@ impl Outputs {
                 let first = status.conditions.iter().chain(of_listeners).find(is_problem)?;
                 Some(format!("Gateway {namespace}/{name} ({})", first.reason))
             });
-        gateways.chain(self.route_statuses.iter().filter_map(move |(key, parents)| {
-            let first = parents.iter().flat_map(|it| &it.conditions).find(is_problem)?;
-            Some(format!("{key} ({})", first.reason))
-        }))
+        let policies =
+            self.policy_statuses.iter().filter_map(move |((namespace, name), status)| {
+                let first = status.conditions.iter().find(is_problem)?;
+                Some(format!("GatewayAccessPolicy {namespace}/{name} ({})", first.reason))
+            });
+        gateways.chain(policies).chain(self.route_statuses.iter().filter_map(
+            move |(key, parents)| {
+                let first = parents.iter().flat_map(|it| &it.conditions).find(is_problem)?;
+                Some(format!("{key} ({})", first.reason))
+            },
+        ))
     }
 }
 

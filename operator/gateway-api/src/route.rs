@@ -1,6 +1,7 @@
 //! The compact, validated form of a route. It depends on no other object, so it is built only when
 //! the route changes.
 
+mod access_rules;
 mod actions;
 mod filters;
 mod matches;
@@ -12,8 +13,11 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::ObjectReference;
 use lictor_api::types::gateway_api::{RecordKey, RecordKind};
 
-pub(super) use self::rule::{Backend, ERROR_STATUS};
-use self::{matches::Match, optional::remove_optional_fields, rule::Rule};
+pub(super) use self::{
+    access_rules::AccessRules,
+    rule::{Backend, ERROR_STATUS, Rule, disable},
+};
+use self::{matches::Match, optional::remove_optional_fields};
 use crate::{
     hostnames::check_hostname,
     names::object_name,
@@ -188,7 +192,7 @@ fn convert_rules<M: Match>(
         let position = index + 1;
         let (mut rule, problem) = Rule::new(key, position, spec);
         if is_rejected || problem.is_some() {
-            rule.disable();
+            rule.template.iter_mut().for_each(disable);
         }
         rules.push(rule);
         problems.extend(problem.map(|it| (position, it)));

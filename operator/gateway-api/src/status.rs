@@ -13,8 +13,9 @@ use crate::{
     },
     objects::{
         Condition, Gateway, GatewayClass, GatewayClassStatus, GatewayStatus, ListenerStatus,
-        RouteParentStatus, RouteStatus,
+        PolicyStatus, RouteParentStatus, RouteStatus,
     },
+    policy::Policy,
     route::Route,
 };
 
@@ -26,6 +27,7 @@ const MAX_PARENTS: usize = 32;
 const CLASS_TYPES: &[&str] = &[ACCEPTED];
 const GATEWAY_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, UNSUPPORTED_FIELD, WORKLOAD];
 const LISTENER_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS];
+const POLICY_TYPES: &[&str] = &[ACCEPTED, RESOLVED_REFS];
 const ROUTE_TYPES: &[&str] = &[
     ACCEPTED,
     RESOLVED_REFS,
@@ -101,6 +103,16 @@ pub fn route_status_update(
     }
     parents.truncate(MAX_PARENTS);
     (parents != route.status.parents).then_some(RouteStatus { parents })
+}
+
+/// Returns the whole status to write, or `None` if the policy already has it.
+pub fn policy_status_update(
+    policy: &Policy,
+    desired: &PolicyStatus,
+    now: Timestamp,
+) -> Option<PolicyStatus> {
+    let conditions = merge(&policy.status.conditions, &desired.conditions, POLICY_TYPES, now);
+    (conditions != policy.status.conditions).then_some(PolicyStatus { conditions })
 }
 
 fn with_conditions(entry: &RouteParentStatus, conditions: Vec<Condition>) -> RouteParentStatus {

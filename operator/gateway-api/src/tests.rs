@@ -5,6 +5,7 @@ mod edits;
 mod gateways;
 mod limits;
 mod parents;
+mod policies;
 mod rules;
 mod services;
 mod statuses;
@@ -42,6 +43,7 @@ struct Cluster {
     tcp_routes: ObjectMap<Route>,
     grants: ObjectMap<ReferenceGrant>,
     tls_policies: ObjectMap<BackendTlsPolicy>,
+    access_policies: ObjectMap<crate::Policy>,
     services: ObjectMap<BackendService>,
     namespace_labels: ObjectMap<BTreeMap<String, String>>,
     certificates: ObjectMap<Result<Arc<Record>, String>>,
@@ -133,6 +135,8 @@ impl Cluster {
             grants: &self.grants,
             default_classes: &["lictor".to_owned()],
             tls_policies: &self.tls_policies,
+            access_policies: &self.access_policies,
+            jwt_providers: Some(&["okta".to_owned()].into()),
             services: &self.services,
             namespace_labels: &self.namespace_labels,
             certificates: &self.certificates,

@@ -22,6 +22,7 @@
 mod conflicts;
 mod denials;
 mod discovery;
+mod jwt_providers;
 mod records;
 mod report;
 mod retire;
@@ -91,6 +92,9 @@ pub(super) fn start<S: Servers>(
     let view = SharedView::start(tasks, &context.client, has_gateways);
     let discover = discovery::run(tasks.clone(), Arc::clone(&context), Arc::clone(&view));
     tasks.spawn_until_shutdown("controllers.gateways.discovery", discover);
+
+    let read = jwt_providers::run(Arc::clone(&context), Arc::clone(&view));
+    tasks.spawn_until_shutdown("controllers.gateways.jwt_providers", read);
 
     let (published, outputs) = watch::channel(None);
     let write = statuses::run(context.client.clone(), Arc::clone(&view), outputs.clone());
@@ -245,6 +249,8 @@ impl<S: Servers> Controller<'_, S> {
             tcp_routes: &view.tcp_routes.known,
             grants: &view.grants.known,
             tls_policies: &view.tls_policies.known,
+            access_policies: &view.access_policies.known,
+            jwt_providers: view.jwt_providers.as_ref(),
             services: &view.services.known,
             namespace_labels: &view.namespace_labels.known,
             certificates: &self.certificates.contents,

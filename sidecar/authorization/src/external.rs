@@ -12,11 +12,12 @@ mod messages;
 #[cfg(test)]
 mod tests;
 
-use std::{sync::Arc, time::Instant};
+use std::{net::SocketAddr, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use http::{HeaderMap, Response, StatusCode, request::Parts};
 use lictor_api::{
+    SpiffeId,
     error::chain,
     mesh::{MAX_AUTHORIZATION_BODY_BYTES, v1},
 };
@@ -32,6 +33,15 @@ const LOG_TARGET: &str = "lictor_sidecar::authorization::external";
 
 /// The services that must all allow a request or connection, in order.
 pub(super) struct ExternalServices(Vec<Arc<ExternalService>>);
+
+/// The two ends of the connection that is checked.
+#[derive(Clone, Copy)]
+pub struct Origin<'a> {
+    address: SocketAddr,
+    local_address: SocketAddr,
+    /// Those of the caller and of this proxy. `None` for the client of a gateway.
+    ids: Option<[&'a SpiffeId; 2]>,
+}
 
 struct ExternalService {
     settings: v1::ExternalAuthorization,
@@ -69,6 +79,17 @@ struct BodyPrefix {
     is_partial: bool,
 }
 
+impl<'a> Origin<'a> {
+    pub fn of_client(address: SocketAddr, local_address: SocketAddr) -> Self {
+        Self { address, local_address, ids: None }
+    }
+
+    pub(super) fn of_caller(caller: &'a Caller) -> Self {
+        let Caller { id, address, local_address, local_id, .. } = caller;
+        Self { address: *address, local_address: *local_address, ids: Some([id, local_id]) }
+    }
+}
+
 impl CheckError {
     fn service(error: impl Into<Failure>) -> Self {
         Self::Service(error.into())
@@ -94,6 +115,10 @@ impl ExternalServices {
         Self(services.iter().map(compile).collect())
     }
 
+    pub(super) fn has_settings(&self, settings: &v1::ExternalAuthorization) -> bool {
+        self.0.iter().map(|service| &service.settings).eq([settings])
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -102,14 +127,14 @@ impl ExternalServices {
     /// to its response.
     pub(super) async fn check_request(
         &self,
-        caller: &Caller,
+        origin: Origin<'_>,
         request: &mut Parts,
         body: &impl BodySource,
     ) -> Result<Option<Box<HeaderMap>>, Box<Refusal>> {
         let mut response_headers = HeaderMap::new();
         for service in &self.0 {
             let prefix = service.read_body(body).await?;
-            let added = service.check(caller, Some(&mut *request), prefix.as_ref()).await?;
+            let added = service.check(origin, Some(&mut *request), prefix.as_ref()).await?;
             for (name, value) in &added {
                 response_headers.append(name.clone(), value.clone());
             }
@@ -119,7 +144,10 @@ impl ExternalServices {
 
     pub(super) async fn check_connection(&self, caller: &Caller) -> Result<(), Outcome> {
         for service in &self.0 {
-            service.check(caller, None, None).await.map_err(|refusal| refusal.outcome)?;
+            service
+                .check(Origin::of_caller(caller), None, None)
+                .await
+                .map_err(|refusal| refusal.outcome)?;
         }
         Ok(())
     }
@@ -165,14 +193,14 @@ impl ExternalService {
     /// response.
     async fn check(
         &self,
-        caller: &Caller,
+        origin: Origin<'_>,
         request: Option<&mut Parts>,
         body: Option<&BodyPrefix>,
     ) -> Result<HeaderMap, Box<Refusal>> {
         let decision = match (&self.protocol, request) {
-            (ServiceProtocol::Grpc(service), request) => service.check(caller, request, body).await,
+            (ServiceProtocol::Grpc(service), request) => service.check(origin, request, body).await,
             (ServiceProtocol::Http(service), Some(request)) => {
-                service.check(caller, request, body).await
+                service.check(origin, request, body).await
             }
             (ServiceProtocol::Http(_), None) => {
                 let reason = "an HTTP ext-authz service cannot authorize a TCP connection; use a \

@@ -220,7 +220,7 @@ fn refusal_outcome(permission: Option<usize>, problems: &str) -> Outcome {
     Outcome::because(Class::JwtRefused, reason)
 }
 
-fn is_same_cgi_name(first: &HeaderName, second: &HeaderName) -> bool {
+pub(crate) fn is_same_cgi_name(first: &HeaderName, second: &HeaderName) -> bool {
     let normalize = |byte: u8| if byte == b'_' { b'-' } else { byte };
     first.as_str().bytes().map(normalize).eq(second.as_str().bytes().map(normalize))
 }

@@ -9,7 +9,9 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access_policy;
 pub mod client_certificate;
+mod client_rates;
 mod connector;
 mod external;
 mod jwt;
@@ -33,7 +35,11 @@ use lictor_sidecar_base::outcome::{Class, Outcome};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-pub use self::{connector::Connector, jwt::JwtProviders};
+pub use self::{
+    connector::{Connector, DialBackend},
+    external::Origin,
+    jwt::JwtProviders,
+};
 use self::{external::ExternalServices, rate_limit::RateLimits};
 use crate::policy::{Allowed, Denied, Policy};
 
@@ -149,8 +155,12 @@ impl<C: ConfigSource> Authorizer<C> {
         if checks.external_services.is_empty() {
             return Ok(Admission { response_headers: None, is_unmatched });
         }
-        let response_headers =
-            Box::pin(checks.external_services.check_request(caller, request, body)).await?;
+        let response_headers = Box::pin(checks.external_services.check_request(
+            Origin::of_caller(caller),
+            request,
+            body,
+        ))
+        .await?;
         Ok(Admission { response_headers, is_unmatched })
     }
 

@@ -182,7 +182,7 @@ impl Capacity {
 }
 
 /// One subscriber usually has a whole /64 network.
-fn client_network(address: IpAddr) -> IpAddr {
+pub fn client_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         ipv4 => ipv4,

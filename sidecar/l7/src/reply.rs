@@ -4,13 +4,14 @@ use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 
 use crate::{grpc, headers::REASON, session::Role};
-use lictor_sidecar_base::outcome::{Class, Outcome};
+use lictor_sidecar_base::outcome::{Class, FailureCause, Outcome};
 
 fn status_for(class: Class) -> StatusCode {
     match class {
         Class::BadRequest | Class::Reset => StatusCode::BAD_REQUEST,
         Class::Denied
         | Class::JwtRefused
+        | Class::AddressDenied
         | Class::ExternalDenied
         | Class::ExternalFailed
         | Class::Unsupported => StatusCode::FORBIDDEN,
@@ -40,7 +41,10 @@ pub(crate) fn describe_failure(outcome: &Outcome, role: Role) -> String {
 
 pub(crate) fn standard_response(outcome: &Outcome, role: Role) -> Response<Bytes> {
     let mut response = Response::new(Bytes::from(describe_failure(outcome, role)));
-    *response.status_mut() = status_for(outcome.class);
+    *response.status_mut() = match outcome.cause {
+        FailureCause::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+        _ => status_for(outcome.class),
+    };
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

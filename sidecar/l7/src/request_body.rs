@@ -16,8 +16,9 @@ use std::{
 
 use bytes::Bytes;
 use h2::Reason;
+use http::{HeaderMap, header::CONTENT_LENGTH};
 use hyper::body::{Body, Frame};
-use lictor_sidecar_base::outcome::{Class, Outcome};
+use lictor_sidecar_base::outcome::{Class, FailureCause, Outcome};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::oneshot,
@@ -68,6 +69,7 @@ struct Upload {
     last_read: Option<Instant>,
     ended: Option<Instant>,
     read_bytes: u64,
+    max_bytes: u64,
     /// Takes the unread rest of an HTTP/2 body.
     rest: Option<oneshot::Sender<Box<ReceivedBody>>>,
 }
@@ -104,6 +106,7 @@ impl ClientBody {
                 last_read: None,
                 ended: None,
                 read_bytes: 0,
+                max_bytes: u64::MAX,
                 rest: None,
             }))
         })))
@@ -111,6 +114,17 @@ impl ClientBody {
 
     pub(crate) fn handle(&self) -> &UploadHandle {
         &self.0
+    }
+
+    /// Makes the body fail before its destination gets more than `max_bytes`.
+    ///
+    /// # Errors
+    /// The request's `headers` announce a longer body.
+    pub fn limit(&self, max_bytes: u64, headers: &HeaderMap) -> Result<(), Outcome> {
+        let Some(mut upload) = self.0.lock() else { return Ok(()) };
+        upload.max_bytes = upload.max_bytes.min(max_bytes);
+        let length = headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+        upload.check_size(length.unwrap_or(0))
     }
 
     /// Returns up to `limit` bytes from the start of the body, and whether they are the whole body.
@@ -259,6 +273,14 @@ impl Upload {
         self.abort_attempt();
     }
 
+    fn check_size(&self, bytes: u64) -> Result<(), Outcome> {
+        if bytes <= self.max_bytes {
+            return Ok(());
+        }
+        let reason = format_args!("the request body exceeds {} bytes", self.max_bytes);
+        Err(Outcome::because(Class::BadRequest, reason).with_cause(FailureCause::BodyTooLarge))
+    }
+
     fn note_end(&mut self) {
         if self.ended.is_none() && self.source.is_received() {
             self.ended = Some(Instant::now());
@@ -274,6 +296,7 @@ impl Upload {
         self.note_end();
         let data = frame.as_ref().and_then(|it| it.as_ref().ok()?.data_ref());
         self.read_bytes += data.map_or(0, |it| it.len() as u64);
+        self.check_size(self.read_bytes)?;
         if let Some(trailers) = frame.as_mut().and_then(|it| it.as_mut().ok()?.trailers_mut()) {
             remove_reserved_trailers(trailers);
         }

@@ -39,7 +39,7 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 /// Initial `TCP_NOTSENT_LOWAT`. `lictor_copy` raises it for bulk transfers.
 const MAX_UNSENT_BYTES: u32 = 64 * 1024;
 /// Placeholder for the peer address of a Unix socket.
-const UNIX_PEER_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+pub const UNIX_PEER_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// A listener could not be opened.
 #[derive(Debug, thiserror::Error)]

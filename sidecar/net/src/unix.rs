@@ -131,6 +131,12 @@ fn remove_stale_socket_file(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns the two ends of a connection that no other process can reach.
+pub fn pair() -> io::Result<(TcpStream, TcpStream)> {
+    let (first, second) = UnixStream::pair()?;
+    Ok((wrap_as_tcp_stream(first)?, wrap_as_tcp_stream(second)?))
+}
+
 fn wrap_as_tcp_stream(stream: UnixStream) -> io::Result<TcpStream> {
     TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())
 }

@@ -377,6 +377,7 @@ pub(super) fn request(
         supports_sni: true,
         supports_address_guard: true,
         supports_attached_routes: true,
+        supports_access_policies: true,
         key_directories: config.key_directories.to_vec(),
         allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
     }

@@ -76,6 +76,10 @@ async fn serve_stream(
         Box::pin(read_proxy_header(listener, &settings, &mut stream, &mut addresses)).await?;
         record.src_addr = addresses.client;
     }
+    if let Some(route) = settings.tcp_route.as_ref().filter(|it| !it.guard.is_empty()) {
+        let access = &listener.config().policies.access;
+        access.select(&route.guard.policies)?.admit_connection(addresses.client.ip())?;
+    }
     let bytes = CONNECTION_BYTES + if settings.tls.is_some() { TLS_BYTES } else { 0 };
     let share = Share {
         is_proxy: settings.trust.hops_for(peer.ip()) > 0,

@@ -13,7 +13,7 @@ use lictor_rules::{
     InvalidRule,
     gateway::{ForwardingTrust, HostMap, HostPattern, Redirect, Route},
 };
-use lictor_sidecar_authorization::JwtProviders;
+use lictor_sidecar_authorization::{JwtProviders, access_policy::AccessPolicies};
 use lictor_sidecar_base::{capacity::Capacity, drain::Drain};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -57,6 +57,7 @@ pub(super) struct ListenerConfig {
 /// The settings for the requests of all listeners.
 pub(super) struct Policies {
     pub(super) jwt_providers: JwtProviders,
+    pub(super) access: AccessPolicies,
     pub(super) normalization: v1::RequestNormalization,
 }
 
@@ -136,7 +137,8 @@ fn compile_tcp_route(message: &v1::GatewayListener) -> Result<Route, InvalidRule
         let backend = message.tcp_backend.clone();
         splits.push(v1::GatewaySplit { backend, weight: 1, ..<_>::default() });
     }
-    Route::compile(&v1::GatewayRoute { splits, ..<_>::default() })
+    let access_policies = message.access_policies.clone();
+    Route::compile(&v1::GatewayRoute { splits, access_policies, ..<_>::default() })
 }
 
 impl Listener {

@@ -1,7 +1,7 @@
 //! Routes the HTTP requests of a gateway's client.
 //!
 //! INVARIANT: a request is normalized, and loses the headers that only proxies may send, before any
-//! route or JWT requirement sees it.
+//! route, access policy or JWT requirement sees it.
 
 use std::{
     net::SocketAddr,
@@ -9,10 +9,10 @@ use std::{
     time::Instant,
 };
 
-use http::{HeaderValue, Response, StatusCode, Version, header, request::Parts};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header, request::Parts};
 use lictor_l7::{server::Handler, session::Session};
 use lictor_rules::{Variables, gateway::Client, normalize_request};
-use lictor_sidecar_authorization::normalization_refusal;
+use lictor_sidecar_authorization::{Origin, Refusal, normalization_refusal};
 use lictor_sidecar_base::{
     capacity::Connection,
     outcome::{Class, Outcome, Side},
@@ -88,9 +88,11 @@ impl Handler<TrackedRequest> for GatewayRequests {
             let selected = Selected::draw(routed.route, &head, &mut exchange);
             exchange.record.telemetry.is_call =
                 selected.split().is_some_and(|it| !it.backend.is_empty());
-            let prepared = routed.verify_tokens(&mut head).await;
-            let prepared = prepared
-                .and_then(|()| selected.edit_request(&mut head, &variables, client.is_https));
+            let mut added_headers = None;
+            let prepared = routed.check_guards(&mut head, &mut exchange).await.and_then(|added| {
+                added_headers = added;
+                selected.edit_request(&mut head, &variables, client.is_https)
+            });
             let (split, mut response) = match prepared {
                 Ok(route @ GatewayRoute { split, .. }) => {
                     let drain = &self.listener.environment.drain;
@@ -100,6 +102,9 @@ impl Handler<TrackedRequest> for GatewayRequests {
                 }
                 Err(reply) => (None, reply.send(exchange)),
             };
+            for (name, value) in added_headers.iter().flat_map(|it| it.iter()) {
+                response.headers_mut().append(name, value.clone());
+            }
             selected.edit_response(split, &mut response, &head, &variables);
             self.finish(&config, client, head.version, response)
         })
@@ -229,19 +234,44 @@ impl GatewayRequests {
 }
 
 impl Routed<'_> {
-    async fn verify_tokens(self, head: &mut Parts) -> Result<(), Reply> {
+    /// Applies the access policies and JWT requirements. Returns the headers that authorization
+    /// services add to the response.
+    async fn check_guards(
+        self,
+        head: &mut Parts,
+        exchange: &mut Exchange,
+    ) -> Result<Option<Box<HeaderMap>>, Reply> {
         let policies = &self.config.policies;
-        let requirements = self.hosts.jwt_requirements(head, &policies.normalization);
-        if requirements.is_empty() {
-            return Ok(());
+        let guards = self.hosts.guards(head, &policies.normalization);
+        if guards.is_empty() {
+            return Ok(None);
         }
-        let refuse = |problems: &str| {
-            let reason = format_args!("the route requires a valid JWT: {problems}");
-            Outcome::because(Class::JwtRefused, reason)
-        };
-        Box::pin(policies.jwt_providers.verify_requirements(&requirements, head, refuse)).await?;
-        Ok(())
+        let selected = policies.access.select(guards.iter().flat_map(|it| &it.policies))?;
+        let admitted =
+            selected.admit_request(self.client.address.ip(), &head.headers, &exchange.upload);
+        admitted.map_err(|refusal| refuse_client(refusal, exchange))?;
+        let requirements = Vec::from_iter(guards.iter().flat_map(|it| &it.jwt));
+        if !requirements.is_empty() {
+            let refuse = |problems: &str| {
+                let reason = format_args!("the route requires a valid JWT: {problems}");
+                Outcome::because(Class::JwtRefused, reason)
+            };
+            Box::pin(policies.jwt_providers.verify_requirements(&requirements, head, refuse))
+                .await?;
+        }
+        if !selected.has_authorizers() {
+            return Ok(None);
+        }
+        let origin = Origin::of_client(self.client.address, exchange.session().local_address);
+        let added = Box::pin(selected.authorize(origin, head, &exchange.upload)).await;
+        Ok(Some(Box::new(added.map_err(|refusal| refuse_client(refusal, exchange))?)))
     }
+}
+
+/// A denial, such as a redirect to a login page, is no failed call to the route's backend.
+fn refuse_client(refusal: Box<Refusal>, exchange: &mut Exchange) -> Reply {
+    exchange.record.telemetry.is_call &= refusal.outcome.class == Class::ExternalFailed;
+    Reply::Failure(refusal)
 }
 
 fn head_bytes(head: &Parts) -> usize {

@@ -3,7 +3,7 @@
 //!
 //! INVARIANT: an invalid route leaves the others working. If its conditions are valid, its requests
 //! get an error, and never reach a broader route. Otherwise every later route, including those of
-//! the fallbacks, inherits its JWT requirements.
+//! the fallbacks, inherits its guard.
 
 use std::{collections::BTreeMap, iter::successors, sync::Arc};
 
@@ -11,7 +11,7 @@ use http::request::Parts;
 use lictor_api::mesh::v1;
 use lictor_rules::{
     InvalidRule,
-    gateway::{HostPattern, Route, RouteMatches},
+    gateway::{Guard, HostPattern, Route, RouteMatches},
 };
 use lictor_sidecar_base::outcome::Side;
 use lictor_sidecar_telemetry::requests::RouteMetrics;
@@ -41,10 +41,10 @@ pub(crate) struct VirtualHost {
     /// only if the regular expressions are too many for one list.
     matches: Vec<(usize, RouteMatches)>,
     routes: Vec<MeteredRoute>,
-    /// The requirements of the routes with invalid conditions, each with the position of the first
+    /// The guards of the routes with invalid conditions, each with the position of the first
     /// route that inherits it.
-    inherited_jwt: Vec<(usize, v1::JwtRequirement)>,
-    /// Whether any route requires a JWT.
+    inherited_guards: Vec<(usize, Guard)>,
+    /// Whether any route has a guard.
     has_protected_routes: bool,
 }
 
@@ -84,8 +84,8 @@ impl VirtualHost {
         let v1::VirtualHost { port, hosts, mut routes, fallback, .. } = message;
         let hosts = hosts.iter().map(|host| HostPattern::parse(host));
         let hosts = hosts.filter_map(|host| host.map_err(|error| report("", error)).ok()).collect();
-        let has_protected_routes = routes.iter().any(|route| !route.jwt.is_empty());
-        let mut inherited_jwt = Vec::new();
+        let has_protected_routes = routes.iter().any(|route| !Guard::of(route).is_empty());
+        let mut inherited_guards = Vec::new();
         let matches =
             RouteMatches::compile(&routes).map(|all| vec![(0, all)]).unwrap_or_else(|_| {
                 for route in std::mem::take(&mut routes) {
@@ -93,8 +93,7 @@ impl VirtualHost {
                         None => routes.push(route),
                         Some(error) => {
                             report(&route.name, error);
-                            let next = routes.len();
-                            inherited_jwt.extend(route.jwt.into_iter().map(|jwt| (next, jwt)));
+                            inherited_guards.push((routes.len(), Guard::of(&route)));
                         }
                     }
                 }
@@ -103,7 +102,7 @@ impl VirtualHost {
         let compile = |route: &v1::GatewayRoute| {
             let actions = Route::compile(route).unwrap_or_else(|error| {
                 report(&route.name, error);
-                Route { jwt: route.jwt.clone(), ..Route::default() }
+                Route { guard: Guard::of(route), ..Route::default() }
             });
             let forwards = actions.redirect.is_none() && !actions.splits.is_empty();
             let metrics = |backend| owner.metrics(&route.name, backend);
@@ -115,7 +114,7 @@ impl VirtualHost {
         };
         let routes = routes.iter().map(compile).collect();
         let fallback = (!fallback.is_empty()).then(|| fallback.into_boxed_str());
-        Self { port, hosts, fallback, matches, routes, inherited_jwt, has_protected_routes }
+        Self { port, hosts, fallback, matches, routes, inherited_guards, has_protected_routes }
     }
 
     /// Returns the first route that matches, without the fallbacks.
@@ -127,15 +126,15 @@ impl VirtualHost {
         self.matches.iter().find_map(|(start, part)| Some(start + part.first_match(request)?))
     }
 
-    /// Returns the JWT requirements of every route that a backend could take the request for. A
-    /// backend may read `//admin` or `/ADMIN` as `/admin`, although a broader route has matched.
+    /// Returns the guards of every route that a backend could take the request for. A
+    /// backend may read `//admin` as `/admin`, although a broader route has matched.
     /// `matched` is the result of [`Self::position`].
-    fn jwt_requirements(
+    fn guards(
         &self,
         matched: Option<usize>,
         request: &Parts,
         normalization: &v1::RequestNormalization,
-    ) -> Vec<&v1::JwtRequirement> {
+    ) -> impl Iterator<Item = &Guard> {
         let mut routes = Vec::from_iter(matched);
         for (start, part) in &self.matches {
             routes
@@ -145,9 +144,9 @@ impl VirtualHost {
         routes.dedup();
         // A request without a match has passed every route.
         let last = matched.and(routes.last().copied()).unwrap_or(usize::MAX);
-        let inherited = self.inherited_jwt.iter().filter(|(first, _)| *first <= last);
-        let own = routes.into_iter().flat_map(|at| &self.routes[at].actions.jwt);
-        own.chain(inherited.map(|(_, jwt)| jwt)).collect()
+        let inherited = self.inherited_guards.iter().filter(move |(first, _)| *first <= last);
+        let own = routes.into_iter().map(|at| &self.routes[at].actions.guard);
+        own.chain(inherited.map(|(_, guard)| guard)).filter(|guard| !guard.is_empty())
     }
 }
 
@@ -157,25 +156,25 @@ impl<'a> HostChain<'a> {
         self.hosts().find_map(|host| host.find(request))
     }
 
-    /// Returns the JWT requirements of the request's route, and of the other routes that a backend
+    /// Returns the guards of the request's route, and of the other routes that a backend
     /// could take the request for.
-    pub(crate) fn jwt_requirements(
+    pub(crate) fn guards(
         self,
         request: &Parts,
         normalization: &v1::RequestNormalization,
-    ) -> Vec<&'a v1::JwtRequirement> {
-        let mut requirements = Vec::new();
+    ) -> Vec<&'a Guard> {
+        let mut guards = Vec::new();
         if !self.hosts().any(|host| host.has_protected_routes) {
-            return requirements;
+            return guards;
         }
         for host in self.hosts() {
             let matched = host.position(request);
-            requirements.extend(host.jwt_requirements(matched, request, normalization));
+            guards.extend(host.guards(matched, request, normalization));
             if matched.is_some() {
                 break;
             }
         }
-        requirements
+        guards
     }
 
     fn hosts(self) -> impl Iterator<Item = &'a VirtualHost> {
@@ -300,7 +299,7 @@ mod tests {
             ("valid", "/other", 1),
         ] {
             let chain = HostChain { first: &all[id], all: &all };
-            let requirements = chain.jwt_requirements(&request(path), &<_>::default());
+            let requirements = chain.guards(&request(path), &<_>::default());
             assert_eq!(requirements.len(), expected, "{id} {path}");
         }
     }

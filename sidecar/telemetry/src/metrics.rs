@@ -24,6 +24,7 @@ use lictor_api::{
     mesh::v1::{ReportedProblem, reported_problem::Code},
     names::fold,
     namespace::{self, namespace_of},
+    types::gateway::parse_service_host,
     types::proxy_problem::ProxyProblem,
     upstream::{PREPARED_QUERY, split_namespace_label},
 };
@@ -165,6 +166,9 @@ pub fn jwks_ca_expiry(unix_seconds: Option<i64>) {
 
 /// Returns the value of [`NAMESPACE_LABEL`], or `None` if the series of `service` omit the label.
 fn service_namespace(service: &str) -> Option<Cow<'_, str>> {
+    if let Some(outside_mesh) = parse_service_host(service) {
+        return Some(outside_mesh.namespace.into());
+    }
     let namespace = namespace_of(service);
     // Prepared queries and unresolved upstreams can contain dots, but are not catalog names.
     let is_qualified = !namespace.eq_ignore_ascii_case(namespace::DEFAULT)
@@ -241,6 +245,7 @@ mod tests {
     #[test]
     fn only_qualified_catalog_names_have_a_namespace() {
         assert_eq!(service_namespace("db.Prod").as_deref(), Some("prod"));
+        assert_eq!(service_namespace("db.shop.svc").as_deref(), Some("shop"));
         for name in ["", "db", "db.default", "db.svc.prod.ns", "prepared_query:db.nearest"] {
             assert_eq!(service_namespace(name), None, "{name}");
         }

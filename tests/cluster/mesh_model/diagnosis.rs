@@ -152,7 +152,8 @@ fn least_verdict(model: &Model, flow: Flow) -> Verdict {
     // A mesh gateway can keep all of a caller's connections away from one instance.
     let mut hung = expected.hung.iter().filter(|it| it.dc() == flow.caller.dc());
     let uses_certificate = (flow.caller, flow.service) == (Caller::ApiGateway, Service::Db);
-    if exclusions::hides_failure(model, flow, &expected) {
+    // `explain` does not know the client's address.
+    if exclusions::hides_failure(model, flow, &expected) || model.excludes_client(flow) {
         Verdict::Ok
     } else if expected.instances.is_empty() || uses_certificate && model.is_certificate_expired {
         Verdict::Unknown
@@ -280,7 +281,8 @@ fn required_findings(model: &Model, dc: Dc) -> Vec<(Verdict, String)> {
     // Envoy reports no calls, and the pod reports some under the name of a Kubernetes Service.
     let is_reported = |it: &Flow| !matches!(it.caller, Caller::EnvoyShop | Caller::Pod);
     let is_counted = |it: &Flow| it.caller.dc() == dc && is_reported(it) && model.is_exposed(*it);
-    for flow in Flow::all().into_iter().filter(is_counted) {
+    // The denials of access rules are intended, and are not reported.
+    for flow in Flow::all().into_iter().filter(|it| is_counted(it) && !model.excludes_client(*it)) {
         let expected = model.expect(flow);
         if expected.may_fail && least_verdict(model, flow) > Verdict::Ok {
             required.push((least_verdict(model, flow), flow.service.name().to_owned()));

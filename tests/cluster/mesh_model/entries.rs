@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{
     listeners::{TLS_LISTENER, tls_listener},
-    model::{Access, Config, Resolver, Source},
+    model::{Access, Config, EdgeRules, Resolver, Source},
     topology::{Caller, Dc, Protocol, Service, Version},
 };
 
@@ -32,12 +32,14 @@ pub(super) fn entries(config: &Config) -> Vec<Value> {
     all.push(entry("terminating-gateway", TERMINATING_GATEWAY, links));
     let exposed = Service::ALL.into_iter().filter(|it| !config.unexposed.contains(it));
     let open = exposed.clone().filter(|it| config.closed_listener != Some(*it));
-    let listeners = json!({"Listeners": Value::from_iter(open.map(ingress_listener))});
+    let listeners =
+        json!({"Listeners": Value::from_iter(open.map(|it| ingress_listener(config, it)))});
     all.push(entry("ingress-gateway", Caller::IngressGateway.name(), listeners));
-    let listeners = Service::ALL.map(api_listener).into_iter().chain([tls_listener()]);
+    let listeners =
+        Service::ALL.map(|it| api_listener(config, it)).into_iter().chain([tls_listener()]);
     let listeners = json!({"Listeners": Value::from_iter(listeners)});
     all.push(entry("api-gateway", Caller::ApiGateway.name(), listeners));
-    all.extend(exposed.map(api_route));
+    all.extend(exposed.map(|it| api_route(config, it)));
     all
 }
 
@@ -97,12 +99,25 @@ fn intentions(config: &Config, service: Service) -> Option<Value> {
     (!sources.is_empty()).then(|| json!({"Sources": sources}))
 }
 
-fn ingress_listener(service: Service) -> Value {
+/// Returns the `Access` block of a service's listeners. All calls come from a loopback address.
+fn listener_access(config: &Config, service: Service) -> Option<Value> {
+    let max_body_bytes = (service.protocol() != Protocol::Tcp).then_some(100);
+    config.edge_rules.get(&service).map(|rules| match rules {
+        EdgeRules::Exclude => json!({"DeniedNetworks": ["127.0.0.0/8"]}),
+        EdgeRules::Admit | EdgeRules::ExcludeFromAdmin => json!({
+            "AllowedNetworks": ["127.0.0.0/8"], "RateLimit": {"Requests": 10_000},
+            "MaxBodyBytes": max_body_bytes,
+        }),
+    })
+}
+
+fn ingress_listener(config: &Config, service: Service) -> Value {
     let (gateway, protocol) = (Caller::IngressGateway, service.protocol());
     let hosts = (protocol != Protocol::Tcp).then_some("*");
     json!({
         "Port": gateway.upstream_port(service, gateway.dc()), "Protocol": protocol.name(),
         "Services": [{"Name": service.name(), "Hosts": hosts.as_slice()}],
+        "Access": listener_access(config, service),
     })
 }
 
@@ -110,13 +125,14 @@ fn listener_name(service: Service) -> String {
     format!("{service:?}").to_lowercase()
 }
 
-fn api_listener(service: Service) -> Value {
+fn api_listener(config: &Config, service: Service) -> Value {
     let port = Caller::ApiGateway.upstream_port(service, Caller::ApiGateway.dc());
     let protocol = if service.protocol() == Protocol::Tcp { "tcp" } else { "http" };
-    json!({"Name": listener_name(service), "Port": port, "Protocol": protocol})
+    let access = listener_access(config, service);
+    json!({"Name": listener_name(service), "Port": port, "Protocol": protocol, "Access": access})
 }
 
-fn api_route(service: Service) -> Value {
+fn api_route(config: &Config, service: Service) -> Value {
     let (name, services) = (listener_name(service), json!([{"Name": service.name()}]));
     let parent = |listener| json!({"Name": Caller::ApiGateway.name(), "SectionName": listener});
     let mut parents = vec![parent(name.as_str())];
@@ -124,5 +140,12 @@ fn api_route(service: Service) -> Value {
         parents.push(parent(TLS_LISTENER));
         return entry("tcp-route", &name, json!({"Parents": parents, "Services": services}));
     }
-    entry("http-route", &name, json!({"Parents": parents, "Rules": [{"Services": services}]}))
+    let mut rules = vec![json!({"Services": services})];
+    if config.edge_rules.get(&service) == Some(&EdgeRules::ExcludeFromAdmin) {
+        rules.push(json!({
+            "Matches": [{"Path": {"Match": "prefix", "Value": "/admin"}}], "Services": services,
+            "Filters": {"Access": {"AllowedNetworks": ["192.0.2.0/24"]}},
+        }));
+    }
+    entry("http-route", &name, json!({"Parents": parents, "Rules": rules}))
 }

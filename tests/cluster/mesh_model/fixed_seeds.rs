@@ -4,7 +4,7 @@
 //! the main combinations.
 
 use super::{
-    model::{Access, DefaultPolicy, Fault, Mode, Model, Resolver, Source},
+    model::{Access, DefaultPolicy, EdgeRules, Fault, Mode, Model, Resolver, Source},
     operations::Operation::{self, *},
     sequence::generate,
     topology::{Caller, Dc, Flow, Instance, Node, Part, Service},
@@ -33,7 +33,11 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny for `feed` must hold until the end.
-pub(super) const ROUTINE_WORK: [Operation; 34] = [
+pub(super) const ROUTINE_WORK: [Operation; 38] = [
+    SetEdgeRules(Service::Db, Some(EdgeRules::Exclude)),
+    SetEdgeRules(Service::Api, Some(EdgeRules::Exclude)),
+    SetEdgeRules(Service::Api, Some(EdgeRules::ExcludeFromAdmin)),
+    SetEdgeRules(Service::Db, Some(EdgeRules::Admit)),
     SetAttachedRoute(Service::Feed, Some(50)),
     SetSplitter(Service::Api, Some(100)),
     SetAttachedRoute(Service::Api, Some(0)),

@@ -20,6 +20,9 @@ values! {
 
     pub(super) enum Resolver { Redirect(Dc), FailoverToOtherDc, FailoverToSubset(Version) }
 
+    /// The access rules of both gateways for one service. `Admit` has rules that all callers pass.
+    pub(super) enum EdgeRules { Admit, Exclude, ExcludeFromAdmin }
+
     pub(super) enum Mode { None, Local, Remote }
 
     pub(super) enum DefaultPolicy { Deny, Allow, DenyOnClients }
@@ -49,6 +52,7 @@ pub(super) struct Config {
     pub(super) admin_routes: BTreeMap<Service, Version>,
     /// The same percentage as in `splitters`, in a route on the service's Kubernetes Service.
     pub(super) attached_routes: BTreeMap<Service, u8>,
+    pub(super) edge_rules: BTreeMap<Service, EdgeRules>,
     /// The services without a route in the ingress gateway and the API gateway.
     pub(super) unexposed: BTreeSet<Service>,
     /// The service without a listener in the ingress gateway, while the test takes its port.
@@ -119,6 +123,7 @@ impl Model {
             splitters: BTreeMap::new(),
             admin_routes: BTreeMap::new(),
             attached_routes: BTreeMap::new(),
+            edge_rules: BTreeMap::new(),
             unexposed: BTreeSet::new(),
             closed_listener: None,
             is_legacy_linked: true,
@@ -220,6 +225,15 @@ impl Model {
         !flow.caller.is_gateway() || !(is_taken || config.unexposed.contains(&flow.service))
     }
 
+    /// Returns whether a gateway's access rules deny the call. Only an API gateway has rules for a path.
+    pub(super) fn excludes_client(&self, flow: Flow) -> bool {
+        match self.config_in(flow.caller.dc()).edge_rules.get(&flow.service) {
+            Some(EdgeRules::Exclude) => flow.caller.is_gateway(),
+            Some(EdgeRules::ExcludeFromAdmin) => flow.caller == Caller::ApiGateway && flow.is_admin,
+            Some(EdgeRules::Admit) | None => false,
+        }
+    }
+
     fn is_in_mesh(&self, instance: Instance) -> bool {
         !instance.is_external() || self.config_in(instance.dc()).is_legacy_linked
     }
@@ -250,6 +264,9 @@ impl Model {
         let mut expected = Expected { parts: [Part::Caller(flow.caller)].into(), ..<_>::default() };
         if !self.is_exposed(flow) {
             return Expected { may_fail: true, ..expected };
+        }
+        if self.excludes_client(flow) {
+            return Expected { may_be_denied: true, ..expected };
         }
         let config = self.config_in(flow.caller.dc());
         for Choice { subset, backend } in config.choices(flow) {

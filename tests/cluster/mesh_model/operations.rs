@@ -12,7 +12,7 @@ use self::Operation::*;
 use super::{
     deployment::Deployment,
     gateways, listeners,
-    model::{Access, DefaultPolicy, Fault, Mode, Model, Resolver, Source},
+    model::{Access, DefaultPolicy, EdgeRules, Fault, Mode, Model, Resolver, Source},
     operator, pod,
     registration::Registration,
     secrets, teams,
@@ -40,6 +40,7 @@ pub(super) enum Operation {
     /// Attaches an HTTPRoute or a GRPCRoute to the Kubernetes Service.
     SetAttachedRoute(Service, Option<u8>),
     SetExposed(Service, bool),
+    SetEdgeRules(Service, Option<EdgeRules>),
     SetLegacyLinked(bool),
     SetMode(Mode),
     TakePort(Service),
@@ -97,6 +98,7 @@ const GENERATORS: &[(u32, Generator)] = &[
     (8, |rng, _| Some(SetAttachedRoute(service(rng), one_of(rng, SPLITS)))),
     (4, |rng, _| Some(SetAdminRoute(service(rng), one_of(rng, SUBSETS)))),
     (4, |rng, _| Some(SetExposed(service(rng), rng.random_bool(0.7)))),
+    (5, |rng, _| Some(SetEdgeRules(service(rng), one_of(rng, EDGE_RULES)))),
     (4, |rng, _| Some(SetLegacyLinked(rng.random_bool(0.8)))),
     (8, |rng, _| Some(SetMode(one_of(rng, MODES)))),
     (2, |_, _| Some(RotateRoot)),
@@ -131,6 +133,8 @@ const MODES: [Mode; 3] = [Mode::None, Mode::Local, Mode::Remote];
 const ACCESSES: [Access; 3] = [Access::Allow, Access::Deny, Access::DenyAdmin];
 const DEFAULT_POLICIES: [DefaultPolicy; 3] =
     [DefaultPolicy::Deny, DefaultPolicy::Allow, DefaultPolicy::DenyOnClients];
+const EDGE_RULES: [Option<EdgeRules>; 4] =
+    [None, Some(EdgeRules::Admit), Some(EdgeRules::Exclude), Some(EdgeRules::ExcludeFromAdmin)];
 const SPLITS: [Option<u8>; 4] = [None, Some(0), Some(50), Some(100)];
 const SUBSETS: [Option<Version>; 3] = [None, Some(Version::V1), Some(Version::V2)];
 const RESOLVERS: [Option<Resolver>; 4] = [
@@ -202,6 +206,11 @@ impl Operation {
             }
             SetExposed(Service::Db, _) if model.is_certificate_expired => return None,
             SetExposed(it, is_exposed) => include(&mut model.config.unexposed, it, !is_exposed),
+            SetEdgeRules(it, rules)
+                if is_http(it) || rules != Some(EdgeRules::ExcludeFromAdmin) =>
+            {
+                set(&mut model.config.edge_rules, it, rules);
+            }
             SetLegacyLinked(is_linked) => model.config.is_legacy_linked = is_linked,
             SetMode(mode) => model.config.mode = mode,
             TakePort(it) if model.taken_port.is_none() => model.taken_port = Some(it),

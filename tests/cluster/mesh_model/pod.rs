@@ -200,7 +200,7 @@ fn route_record(service: Service, protocol: PortProtocol, percent: u8) -> RouteR
     let name = format!("{}.{NAMESPACE}/1", route_name(service));
     let actions = Encoded(v1::GatewayRoute { name, splits, ..<_>::default() });
     RouteRecord {
-        rules: vec![RouteRule { matches: vec![Encoded::default()], actions }],
+        rules: vec![RouteRule { matches: vec![Encoded::default()], actions, ..<_>::default() }],
         backends: backends.into(),
         services: vec![ServiceParent { service: service_name(service, None), port: PORT }],
         ..RouteRecord::default()

@@ -181,7 +181,7 @@ fn expect(model: &Model, flow: Flow, is_disturbed: impl Fn(Part) -> bool) -> Exp
     {
         expected.may_fail = true;
         for dc in Dc::ALL {
-            match model.allows(flow, dc) {
+            match model.allows(flow, dc) && !model.excludes_client(flow) {
                 true => expected.instances.extend(flow.service.instances(dc)),
                 false => expected.may_be_denied = true,
             }

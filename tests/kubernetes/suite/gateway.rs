@@ -1,5 +1,6 @@
 //! Tests HTTPS through a Gateway to a mesh pod. `conformance.sh` tests the rest of the Gateway API.
 
+pub(crate) mod access_policies;
 pub(crate) mod mesh_routes;
 pub(crate) mod production;
 

@@ -301,7 +301,7 @@ impl Cluster {
         }
         let ours = "serviceintentions,servicedefaults,serviceresolvers,servicesplitters,\
                     servicerouters,proxydefaults,meshes,registrations,jwtproviders,\
-                    terminatinggateways,ingressgateways";
+                    terminatinggateways,ingressgateways,gatewayaccesspolicies";
         show(&["get", ours, "-A"]);
         for component in
             ["server", "operator", "terminating-gateway", "ingress-gateway", "mesh-gateway"]

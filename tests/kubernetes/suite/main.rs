@@ -279,6 +279,10 @@ const PHASES: &[Phase] = &[
         gateway::production::edits_stop_no_request => "no edit stops a serving Gateway",
         gateway::production::trusts_only_its_load_balancer =>
             "a Gateway follows trusted hops and the PROXY protocol",
+        gateway::access_policies::restricts_one_route => "an access policy restricts one route",
+        gateway::access_policies::invalid_policy_denies_its_route =>
+            "an invalid access policy denies its route, and has a status",
+        gateway::access_policies::asks_for_a_login => "an access policy requires a JWT or a login",
         gateway::production::reaches_an_acme_solver => "an ACME solver needs no intention",
         gateway::production::drain_fails_no_request =>
             "a node drain fails no request on kept-alive connections",

@@ -24,8 +24,11 @@ pub(crate) struct Application {
     intercepted: Receiver<(Message, Connection)>,
 }
 
+/// Returns the status, the header lines and the body of a response.
+type Responder = dyn Fn(&Message) -> (u16, Vec<String>, String) + Send + Sync;
+
 struct State {
-    name: String,
+    respond: Box<Responder>,
     next_statuses: Mutex<VecDeque<u16>>,
     requests: Mutex<Vec<Message>>,
     intercepted: Sender<(Message, Connection)>,
@@ -34,11 +37,16 @@ struct State {
 
 impl Application {
     pub(crate) fn start(name: &str) -> Self {
+        let name = name.to_owned();
+        Self::start_with(Box::new(move |_| (200, Vec::new(), name.clone())))
+    }
+
+    pub(crate) fn start_with(respond: Box<Responder>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let (sender, intercepted) = mpsc::channel();
         let state = Arc::new(State {
-            name: name.to_owned(),
+            respond,
             next_statuses: Mutex::default(),
             requests: Mutex::default(),
             intercepted: sender,
@@ -104,12 +112,14 @@ impl State {
                 return sent.map_err(|_| io::ErrorKind::BrokenPipe.into());
             }
             connection.read_body(&mut request)?;
-            let body = if request.start_line.starts_with("HEAD ") { "" } else { &self.name };
+            let (status, headers, body) = (self.respond)(&request);
+            let (length, headers) =
+                (body.len(), String::from_iter(headers.into_iter().map(|it| it + "\r\n")));
+            let body = if request.start_line.starts_with("HEAD ") { "" } else { &body };
             self.requests.lock().unwrap().push(request);
-            let status = self.next_statuses.lock().unwrap().pop_front().unwrap_or(200);
-            let length = self.name.len();
+            let status = self.next_statuses.lock().unwrap().pop_front().unwrap_or(status);
             connection.try_send(format!(
-                "HTTP/1.1 {status} Status\r\ncontent-length: {length}\r\n\r\n{body}"
+                "HTTP/1.1 {status} Status\r\n{headers}content-length: {length}\r\n\r\n{body}"
             ))?;
         }
     }

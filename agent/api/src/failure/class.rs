@@ -52,6 +52,8 @@ pub enum Class {
     BadRequest,
     /// An HTTP request lacks a valid JWT that an intention requires.
     JwtRefused,
+    /// An access policy of a gateway excludes the client's address.
+    AddressDenied,
     /// The external authorization service denied the request or connection.
     ExternalDenied,
     /// The external authorization service gave no decision. Only live traffic tells this from a
@@ -137,6 +139,7 @@ names! {
     Drained => "drained",
     BadRequest => "bad_request",
     JwtRefused => "jwt_refused",
+    AddressDenied => "address_denied",
     ExternalDenied => "external_denied",
     RateLimited => "rate_limited",
     TooManyRequests => "too_many_requests",

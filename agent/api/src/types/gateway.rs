@@ -117,6 +117,9 @@ pub struct GatewayRoute {
     /// The request needs a valid JWT from one provider of each list.
     #[serde(rename = "JWTProviders")]
     pub jwt_providers: Vec<Vec<String>>,
+    /// Each rule of the route's access policies in words, with its effect.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub access_rules: Vec<String>,
     /// If not 0, requests get a redirect with this status.
     pub redirect_status: u32,
     /// The `x-lictor-reason` if the gateway refuses every request of the route.

@@ -33,6 +33,8 @@ pub const MAX_CERTIFICATE_BYTES: usize = 4 << 20;
 pub const CLIENTS_LEVEL: u32 = 17;
 /// The feature level from which servers store a [`ServiceParent`].
 pub const SERVICE_PARENTS_LEVEL: u32 = 17;
+/// The feature level from which servers store a [`PolicyRecord`] and the references to it.
+pub const POLICIES_LEVEL: u32 = 17;
 /// Added for each route, split and host, which need far more memory than their encoded size.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -43,6 +45,8 @@ pub type ObjectName = RouteName;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RecordKind {
     Secret,
+    /// Also the `ExternalAuth` filter of a route's rule.
+    GatewayAccessPolicy,
     Gateway,
     #[serde(rename = "HTTPRoute")]
     HttpRoute,
@@ -66,6 +70,17 @@ pub enum Record {
     Certificate(CertificateRecord),
     Gateway(GatewayRecord),
     Route(RouteRecord),
+    Policy(Box<PolicyRecord>),
+}
+
+/// Access rules for the listeners and routes that refer to the record.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct PolicyRecord {
+    /// The servers set the ID, and the name and backend of the authorization service.
+    pub rules: Encoded<v1::AccessPolicy>,
+    pub jwt: Option<Encoded<v1::JwtRequirement>>,
+    pub authorizer: Option<BackendReference>,
 }
 
 /// The contents of a TLS Secret, in PEM format.
@@ -107,6 +122,9 @@ pub struct ListenerRecord {
     /// still keeps its hosts from the other listeners of its port.
     #[serde(default, skip_serializing_if = "is_default")]
     pub certificates: Vec<ObjectName>,
+    /// The [`PolicyRecord`]s for all routes of the listener.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub policies: Vec<ObjectName>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -164,6 +182,13 @@ pub struct RouteRule {
     /// Has no `match`. The `backend` of a split is a [`BackendReference::id`], or empty if the split
     /// has an `error_status`. The servers set each split's `service`.
     pub actions: Encoded<v1::GatewayRoute>,
+    /// The [`PolicyRecord`]s that apply on gateways.
+    #[serde(skip_serializing_if = "is_default")]
+    pub policies: Vec<ObjectName>,
+    /// Whether one of `policies` is the rule's own filter. Sidecars cannot apply it, so they fail
+    /// the rule's requests.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_access_filter: bool,
 }
 
 /// One port of a Kubernetes Service. Its endpoints are in the Service's
@@ -236,6 +261,7 @@ impl RecordKind {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Secret => "Secret",
+            Self::GatewayAccessPolicy => "GatewayAccessPolicy",
             Self::Gateway => "Gateway",
             Self::HttpRoute => "HTTPRoute",
             Self::GrpcRoute => "GRPCRoute",
@@ -256,10 +282,19 @@ impl Record {
         matches!(self, Self::Gateway(gateway) if !is_default(&gateway.clients))
     }
 
+    fn has_policies(&self) -> bool {
+        match self {
+            Self::Certificate(_) => false,
+            Self::Gateway(gateway) => gateway.listeners.iter().any(|it| !it.policies.is_empty()),
+            Self::Route(route) => route.rules.iter().any(|it| !it.policies.is_empty()),
+            Self::Policy(_) => true,
+        }
+    }
+
     pub fn as_route(&self) -> Option<&RouteRecord> {
         match self {
             Self::Route(route) => Some(route),
-            Self::Certificate(_) | Self::Gateway(_) => None,
+            Self::Certificate(_) | Self::Gateway(_) | Self::Policy(_) => None,
         }
     }
 
@@ -269,6 +304,7 @@ impl Record {
         has_services
             .then_some(SERVICE_PARENTS_LEVEL)
             .or(self.has_clients().then_some(CLIENTS_LEVEL))
+            .or(self.has_policies().then_some(POLICIES_LEVEL))
     }
 }
 
@@ -300,7 +336,10 @@ impl RouteRecord {
     pub(super) fn rule_bytes(&self) -> usize {
         let of_rule = |rule: &RouteRule| {
             let Encoded(actions) = &rule.actions;
-            let of_actions = actions.encoded_len() + OVERHEAD_BYTES * (1 + actions.splits.len());
+            let of_policies = rule.policies.iter().map(|it| it.namespace.len() + it.name.len());
+            let of_actions = actions.encoded_len()
+                + of_policies.sum::<usize>()
+                + OVERHEAD_BYTES * (1 + actions.splits.len());
             let of_matches: usize = rule.matches.iter().map(|it| it.0.encoded_len()).sum();
             of_matches + of_actions * rule.matches.len().max(1)
         };

@@ -63,6 +63,8 @@ pub enum ProxyProblemCode {
     CallsHang,
     /// Like `CallsHang`, for so few calls that they may be long polls.
     CallWaits,
+    /// A gateway denies the routes of an access policy that it cannot apply.
+    AccessPolicyUnusable,
     /// Like `Disconnected`, while older servers cannot confirm their Envoys.
     Unconfirmed,
     /// No certificate of a listener has its hostname.
@@ -125,6 +127,11 @@ impl ProxyProblem {
             ),
             Code::CallsHang => (Unknown, "gets no responses", CHECK_APPLICATION),
             Code::CallWaits => (Warning, "waits for a response", CHECK_APPLICATION),
+            Code::AccessPolicyUnusable => (
+                Warning,
+                "denies all requests of an access policy",
+                "correct the policy's rules or its references",
+            ),
             Code::Unconfirmed => (
                 Warning,
                 "is not confirmed as connected",
@@ -168,6 +175,7 @@ impl From<Code> for ProxyProblemCode {
             Code::ConfigNotApplied => Self::ConfigNotApplied,
             Code::KeySetUnusable => Self::KeySetUnusable,
             Code::RevokedCaller => Self::RevokedCaller,
+            Code::AccessPolicyUnusable => Self::AccessPolicyUnusable,
             Code::CallsHang => Self::CallsHang,
             Code::CallWaits => Self::CallWaits,
             Code::CertificateMismatch => Self::CertificateMismatch,

@@ -40,11 +40,11 @@ impl OpenRouteLimit {
             Self::Cluster => "the cluster",
         };
         let cause = format!(
-            "pods in other namespaces ignore the route, because the routes of {scope} on Services \
-             without sidecars exceed {} MiB",
+            "pods in other namespaces ignore the route unless they may call a backend, because the \
+             routes of {scope} on Services without sidecars exceed {} MiB",
             self.bytes() >> 20
         );
-        [cause, "add sidecars to the Service's pods, or use fewer such routes and ports".to_owned()]
+        [cause, "use fewer such routes and ports, or add sidecars to the Service's pods".to_owned()]
     }
 }
 

@@ -177,6 +177,7 @@ impl TestAgent {
             supports_sni: true,
             supports_address_guard: true,
             supports_attached_routes: true,
+            supports_access_policies: true,
             key_directories: Vec::new(),
         };
         Ok(self.client.clone().watch(request).await?.into_inner())

@@ -342,6 +342,7 @@ impl Watch {
             supports_sni: self.request.supports_sni,
             supports_address_guard: self.request.supports_address_guard,
             supports_attached_routes: self.request.supports_attached_routes,
+            supports_access_policies: self.request.supports_access_policies,
             key_directories: &self.request.key_directories,
             node: self.target.node(),
             viewer: viewer.as_ref(),

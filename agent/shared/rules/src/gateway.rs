@@ -1,11 +1,13 @@
 //! Rules for the requests that enter the mesh through a gateway: hosts, routes, rewrites, redirects,
-//! CORS and the client's address.
+//! CORS, the client's address and access policies.
 
+mod access;
 pub mod convert;
 mod cors;
 mod forwarded;
 mod hosts;
 mod matches;
+mod networks;
 mod path_change;
 mod redirect;
 mod route;
@@ -13,11 +15,13 @@ mod route;
 mod tests;
 
 pub use self::{
+    access::{ALL_HEADERS, access_policy, describe_policy},
     cors::{Cors, preflight_method},
     forwarded::{Client, FORWARDED_HOST, ForwardingTrust},
     hosts::{HostMap, HostPattern},
     matches::RouteMatches,
+    networks::NetworkFilter,
     path_change::{PathChange, has_dot_segment},
     redirect::Redirect,
-    route::{Route, Split, check_route, check_usable_route, is_acme_route},
+    route::{Guard, Route, Split, check_route, check_usable_route, is_acme_route},
 };

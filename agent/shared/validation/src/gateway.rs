@@ -12,7 +12,8 @@ mod routes;
 mod tests;
 mod tls;
 
-use lictor_api::types::config_entry::JwtRequirement;
+use lictor_api::types::config_entry::{AccessRules, JwtRequirement};
+use lictor_rules::gateway::access_policy;
 
 pub use self::certificates::check_key_pair;
 pub(crate) use self::{
@@ -34,6 +35,21 @@ fn check_each<T>(field: &str, items: &[T], mut check: impl FnMut(&T) -> Checked)
     items.iter().enumerate().try_for_each(|(index, item)| {
         check(item).map_err(|problem| format!("{field}[{index}]{problem}"))
     })
+}
+
+fn check_access(rules: Option<&AccessRules>, is_tcp: bool) -> Checked {
+    let Some(rules) = rules else { return Ok(()) };
+    if *rules == AccessRules::default() {
+        let problem = "Access has no rule, so it would admit every client: add one, or remove \
+                       Access; DeniedNetworks = [\"0.0.0.0/0\", \"::/0\"] admits none";
+        return Err(problem.to_owned());
+    }
+    if is_tcp && (rules.max_body_bytes.is_some() || rules.external_auth.is_some()) {
+        let problem = "Access has MaxBodyBytes or ExternalAuth, which need HTTP: set the \
+                       listener's Protocol to http, or remove them";
+        return Err(problem.to_owned());
+    }
+    access_policy(rules).map(drop).map_err(|error| format!("Access.{error}"))
 }
 
 fn check_jwt(requirement: Option<&JwtRequirement>) -> Checked {

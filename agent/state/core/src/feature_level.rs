@@ -115,6 +115,8 @@ pub const SECONDARY_RESTORE_LEVEL: u32 = 17;
 pub const ROOT_RENEWAL_LEVEL: u32 = 17;
 /// The feature level that adds the `Headers` of listeners, and CORS origins such as `https://*`.
 pub const EDGE_OPTIONS_LEVEL: u32 = 17;
+/// The feature level that adds the `Access` rules of gateways and routes.
+pub const ACCESS_RULES_LEVEL: u32 = 17;
 /// The feature level that adds health checks of type `session`.
 pub const SESSION_CHECKS_LEVEL: u32 = 17;
 /// The feature level from which routing entries keep a written `Namespace` or `Partition`.

@@ -10,7 +10,7 @@ use lictor_api::{
     names::fold,
     types::{
         gateway::service_host,
-        gateway_api::{BackendReference, ServiceParent},
+        gateway_api::{BackendReference, RouteRule, ServiceParent},
         route_memory::OpenRouteLimit,
     },
 };
@@ -72,8 +72,9 @@ impl<'a> PortRoutes<'a> {
     pub(crate) fn expand(&self) -> Vec<v1::GatewayRoute> {
         let backends = BTreeMap::from_iter(self.backends().map(|it| (it.id(), it)));
         let name_of = |id: &str| Some(service_host(&backends.get(id)?.service));
-        let mut routes =
-            Vec::from_iter(self.0.iter().flat_map(|it| expand_rules(it.route, name_of)));
+        let mut routes = Vec::from_iter(
+            self.0.iter().flat_map(|it| expand_rules(it.route, name_of, fail_if_filtered)),
+        );
         for split in routes.iter_mut().flat_map(|route| &mut route.splits) {
             if !backends.contains_key(&split.backend) {
                 split.backend.clear();
@@ -81,6 +82,13 @@ impl<'a> PortRoutes<'a> {
         }
         sort_by_precedence(&mut routes);
         routes
+    }
+}
+
+/// Only gateways apply the `ExternalAuth` filter.
+fn fail_if_filtered(rule: &RouteRule, actions: &mut v1::GatewayRoute) {
+    if rule.has_access_filter {
+        (actions.splits, actions.redirect) = (Vec::new(), None);
     }
 }
 

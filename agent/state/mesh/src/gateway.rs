@@ -1,6 +1,7 @@
 //! Gateways: the listeners and routes of ingress and API gateways, the statuses of their entries,
 //! and the lists of services behind gateways.
 
+pub(crate) mod access;
 mod api_listeners;
 mod api_routes;
 mod builder;

@@ -53,6 +53,6 @@ export function describeCallers({ Route, Service }: AttachedRoute): string {
 }
 
 export const describeLimit = (limit: OpenRouteLimit): string =>
-  `pods in other namespaces ignore the route, because the routes of ${limit === 'Cluster' ? 'the cluster' : 'its namespace'} on Services without sidecars exceed their memory limit`;
+  `pods in other namespaces ignore the route unless they may call a backend, because the routes of ${limit === 'Cluster' ? 'the cluster' : 'its namespace'} on Services without sidecars exceed their memory limit`;
 
 export const describeMatches = ({ Matches }: AttachedRule): string => (Matches.includes('') ? '' : Matches.join(', or ')) || 'all requests';

@@ -93,5 +93,6 @@ function routeFinding(route: GatewayRoute, { destination }: Call) {
   if (ownResponse(route)) return finding('broken', 'listener', `${place}: the response is ${ownResponse(route)}`, mend);
   const text = `${place}: ${describeMatch(route)} go to ${Splits.map((split) => backendName(split) + splitNote(split, Listener)).join(', ')}`;
   if (!forwardsTo(route, destination)) return finding('broken', 'listener', `${text}, so none reach ${destination}`, mend);
-  return finding('ok', 'listener', describeJwt(route) ? `${text}; they need ${describeJwt(route)}` : text);
+  const conditions = [describeJwt(route) && `they need ${describeJwt(route)}`, ...(route.AccessRules ?? [])];
+  return finding('ok', 'listener', [text, ...conditions].filter(Boolean).join('; '));
 }

@@ -19,6 +19,8 @@ export type GatewayRoute = {
   KubernetesRoute?: { Kind: string; Name: ObjectName };
   Conditions: string;
   JWTProviders: string[][];
+  /** Each access rule in words, with its effect. */
+  AccessRules?: string[];
   RedirectStatus: number;
   /** The `x-lictor-reason` if the gateway refuses every request of the route. */
   Refusal: string;

@@ -81,7 +81,7 @@ export function routeFindings(routing: RouteExplanation, call: Call): Finding[] 
     const text = `${call.destination} has more routes or splits than can be listed`;
     findings.push(finding('warning', 'route', text, 'enter a path or a method to select one route'));
   }
-  return [...parentFindings(routing), ...findings];
+  return [...parentFindings(routing), ...(routing.Attached?.ExceededLimit ? [] : findings)];
 }
 
 /** Names the Service port and its route objects. Also reports a request that matches no rule. */
@@ -90,12 +90,12 @@ function parentFindings(routing: RouteExplanation): Finding[] {
   const { Parent, Routes, OtherParents, ExceededLimit } = routing.Attached;
   if (ExceededLimit) {
     const skipped = `requests to ${serviceAddress(Parent)} skip ${Routes.map(routeTitle).join(' and ')}: ${describeLimit(ExceededLimit)}`;
-    return [finding('broken', 'route', skipped, "add sidecars to the Service's pods, or use fewer such routes and ports")];
+    return [finding('broken', 'route', skipped, "use fewer such routes and ports, or add sidecars to the Service's pods")];
   }
   const text = `requests to ${serviceAddress(Parent)} follow ${Routes.map(routeTitle).join(' and ')}; explicit upstreams, pod addresses and ports without a route do not`;
   const findings = [finding('ok', 'route', text)];
   if (OtherParents.length) {
-    findings.push(finding('ok', 'route', `other routes apply to ${OtherParents.map(serviceAddress).join(', ')}; enter one as the host to select it`));
+    findings.push(finding('ok', 'route', `other ports with routes include ${OtherParents.map(serviceAddress).join(', ')}; enter one as the host to select it`));
   }
   if (!routing.Routes.length && !routing.IsTruncated) {
     const mend = `change the request, or add a rule: ${describeRoutesCommand(routing)}`;

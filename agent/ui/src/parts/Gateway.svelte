@@ -53,6 +53,7 @@
       {/if}
       <p>{describeMatch(route)}</p>
       {#if describeJwt(route)}<p class="quiet small">Requires {describeJwt(route)}</p>{/if}
+      {#each route.AccessRules ?? [] as rule}<p class="quiet small">Access: {rule}</p>{/each}
     </td>
     <td>
       {#if ownResponse(route)}

@@ -76,6 +76,7 @@ fn json_bound(record: &RouteRecord) -> usize {
     let mut bytes = JSON_OVERHEAD_BYTES;
     for rule in &record.rules {
         bytes += of_message(rule.actions.0.encoded_len());
+        bytes += rule.policies.iter().map(of_name).sum::<usize>();
         bytes += rule.matches.iter().map(|it| of_message(it.0.encoded_len())).sum::<usize>();
     }
     for attachment in &record.attachments {

@@ -132,8 +132,17 @@ impl<'a> ServiceAttacher<'a> {
         parent: &Parent<'_>,
         unresolved: Option<&Problem>,
     ) -> RouteParentStatus {
-        let acceptance =
-            parent.ports.as_ref().map(|ports| self.describe_acceptance(route, parent, ports));
+        let filtered = route.rules.iter().position(|rule| rule.access_filter.is_some()).map(|index| {
+            Problem::unsupported(format!(
+                "Rule {}: only Gateways apply the filter ExternalAuth, so the rule's requests to the \
+                 Service get status 500: use a separate route for the Service",
+                index + 1
+            ))
+        });
+        let acceptance = parent.ports.as_ref().and_then(|ports| match &filtered {
+            Some(problem) => Err(problem),
+            None => Ok(self.describe_acceptance(route, parent, ports)),
+        });
         let is_accepted = acceptance.is_ok() && route.rejection.is_none();
         let skipped = skipped_fields(route);
         let mut conditions = route_conditions(route, acceptance, unresolved, skipped.as_ref());

@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::fields::{Fields, ParentReference};
+use super::{
+    access_policy::ExternalAuthSpec,
+    fields::{Fields, ParentReference},
+};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -88,6 +91,7 @@ pub struct Filter {
     pub request_redirect: Option<RedirectFilter>,
     pub url_rewrite: Option<RewriteFilter>,
     pub cors: Option<CorsFilter>,
+    pub external_auth: Option<Box<ExternalAuthSpec>>,
     #[serde(flatten)]
     pub unknown: Fields,
 }

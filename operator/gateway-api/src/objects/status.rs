@@ -69,3 +69,9 @@ pub struct RouteParentStatus {
     #[serde(flatten)]
     pub unknown: Fields,
 }
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PolicyStatus {
+    pub conditions: Vec<Condition>,
+}

@@ -43,6 +43,10 @@ pub(super) fn convert_actions<M>(spec: &RuleSpec<M>) -> Result<v1::GatewayRoute,
 fn split(spec: &BackendSpec, of_rule: &Filters) -> Result<v1::GatewaySplit, Problem> {
     check_fields("backendRefs", &spec.unknown)?;
     let filters = Filters::convert(&spec.filters)?;
+    if filters.has_external_auth {
+        let message = "a backend cannot have the filter ExternalAuth: move it to the rule";
+        return Err(Problem::restriction(message.to_owned()));
+    }
     if filters.redirect.is_some() || filters.cors.is_some() {
         return Err(Problem::unsupported(
             "a backend cannot have the filter RequestRedirect or CORS: move it to the rule",

@@ -21,6 +21,8 @@ pub(super) struct Filters {
     /// The `Host` that a header filter sets.
     pub(super) host: Option<String>,
     pub(super) cors: Option<v1::Cors>,
+    /// The rule converts this filter itself, because it also applies if the rule is invalid.
+    pub(super) has_external_auth: bool,
 }
 
 #[derive(Clone, Default)]
@@ -69,6 +71,11 @@ impl Filters {
                 let converted = rewrite(settings(spec, spec.url_rewrite.as_ref())?)?;
                 self.rewrite.replace(converted).is_some()
             }
+            "ExternalAuth" => {
+                let own = settings(spec, spec.external_auth.as_ref());
+                own.map_err(|problem| Problem::restriction(problem.message))?;
+                std::mem::replace(&mut self.has_external_auth, true)
+            }
             "CORS" => self.cors.replace(cors(settings(spec, spec.cors.as_ref())?)?).is_some(),
             _ => {
                 let message = format!("the filter {} is not supported: remove it", quote(kind));
@@ -99,6 +106,7 @@ fn settings<'a, T>(filter: &Filter, own: Option<&'a T>) -> Result<&'a T, Problem
         filter.request_redirect.is_some(),
         filter.url_rewrite.is_some(),
         filter.cors.is_some(),
+        filter.external_auth.is_some(),
     ];
     let count = present.into_iter().filter(|is_present| *is_present).count();
     own.filter(|_| count == 1).ok_or_else(|| {

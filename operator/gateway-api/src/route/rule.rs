@@ -7,7 +7,7 @@ use lictor_api::{
 use lictor_rules::gateway::check_usable_route;
 use lictor_validation::quote;
 
-use super::{actions::convert_actions, matches::Match};
+use super::{access_rules::AccessRules, actions::convert_actions, matches::Match};
 use crate::{
     names::{object_name, route_label},
     objects::{BackendSpec, RuleSpec},
@@ -38,6 +38,10 @@ pub(crate) struct Rule {
     pub(crate) template: Option<RouteRule>,
     /// In the order of the splits. A disabled rule keeps them only for its route's status.
     pub(crate) backends: Vec<Result<Backend, Problem>>,
+    /// Empty for a rule without a name.
+    pub(crate) name: String,
+    /// The `ExternalAuth` filter. It is an error if any part of the rule is invalid.
+    pub(crate) access_filter: Option<Box<Result<AccessRules, Problem>>>,
 }
 
 /// A reference to a port of a Service.
@@ -48,7 +52,7 @@ pub(crate) struct Backend {
 }
 
 impl Rule {
-    /// Also returns the first problem. The caller must then [disable](Self::disable) the rule.
+    /// Also returns the first problem. The caller must then [`disable`] the rule.
     pub(super) fn new<M: Match>(
         route: &RecordKey,
         position: usize,
@@ -68,23 +72,46 @@ impl Rule {
         actions.name = route_label(&route.name, &rule);
         actions.matches_whole_segments = true;
         let can_match = if is_tcp { position == 1 } else { !matches.is_empty() };
-        let template = can_match.then_some(RouteRule { matches, actions: Encoded(actions) });
-        let backends = spec.backend_refs.iter().map(|it| backend(&route.name.namespace, it));
-        (Self { template, backends: backends.collect() }, problem)
+        let namespace = &route.name.namespace;
+        let access_filter = convert_access_filter(namespace, spec, problem.as_ref()).map(Box::new);
+        let problem =
+            access_filter.as_deref().and_then(|it| it.as_ref().err().cloned()).or(problem);
+        let template = can_match.then(|| RouteRule {
+            matches,
+            actions: Encoded(actions),
+            policies: Vec::new(),
+            has_access_filter: access_filter.is_some(),
+        });
+        let backends = spec.backend_refs.iter().map(|it| backend(namespace, it)).collect();
+        (Self { template, backends, name: spec.name.clone(), access_filter }, problem)
     }
+}
 
-    /// Keeps the matches, but fails every request.
-    pub(super) fn disable(&mut self) {
-        let Some(RouteRule { actions: Encoded(actions), .. }) = &mut self.template else { return };
-        let split =
-            v1::GatewaySplit { weight: 1, error_status: ERROR_STATUS, ..Default::default() };
-        *actions = v1::GatewayRoute {
-            name: std::mem::take(&mut actions.name),
-            matches_whole_segments: true,
-            splits: vec![split],
-            ..v1::GatewayRoute::default()
-        };
-    }
+/// Keeps the matches, but fails every request.
+pub(crate) fn disable(RouteRule { actions: Encoded(actions), .. }: &mut RouteRule) {
+    let split = v1::GatewaySplit { weight: 1, error_status: ERROR_STATUS, ..Default::default() };
+    *actions = v1::GatewayRoute {
+        name: std::mem::take(&mut actions.name),
+        matches_whole_segments: true,
+        splits: vec![split],
+        ..v1::GatewayRoute::default()
+    };
+}
+
+/// `problem` is that of the rule's other parts.
+fn convert_access_filter<M>(
+    namespace: &str,
+    spec: &RuleSpec<M>,
+    problem: Option<&Problem>,
+) -> Option<Result<AccessRules, Problem>> {
+    let mut filters =
+        spec.filters.iter().chain(spec.backend_refs.iter().flat_map(|it| &it.filters));
+    let filter = filters.find(|it| it.r#type == "ExternalAuth" || it.external_auth.is_some())?;
+    let rules = match problem {
+        Some(problem) => Err(problem.clone()),
+        None => AccessRules::of_filter(namespace, filter.external_auth.as_deref()?),
+    };
+    Some(rules.map_err(|problem| Problem { may_restrict: true, ..problem }))
 }
 
 fn check_tcp_rule<M>(position: usize, spec: &RuleSpec<M>) -> Result<(), Problem> {
@@ -181,7 +208,7 @@ fn check_with_proxy(route: &v1::GatewayRoute) -> Result<(), Problem> {
     })
 }
 
-fn backend(route_namespace: &str, spec: &BackendSpec) -> Result<Backend, Problem> {
+pub(super) fn backend(route_namespace: &str, spec: &BackendSpec) -> Result<Backend, Problem> {
     let kind = spec.kind.as_deref().unwrap_or("Service");
     if !spec.group.is_empty() || kind != "Service" {
         let (name, kind, group) = (quote(&spec.name), quote(kind), quote(&spec.group));

@@ -136,7 +136,7 @@ fn retries_cover_status_codes_and_connection_errors() {
 #[test]
 fn an_invalid_rule_fails_its_requests_and_leaves_the_others_working() {
     for (rule, named) in [
-        ("filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP}}]", "ExternalAuth"),
+        ("filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP}}]", "externalAuth.service"),
         ("filters: [{type: ExtensionRef, extensionRef: {name: auth}}]", "ExtensionRef"),
         ("filters: [{type: URLRewrite, urlRewrite: {future: 1}}]", "urlRewrite.future"),
         ("filters: [{type: URLRewrite, cors: {}}]", "do not match its type"),

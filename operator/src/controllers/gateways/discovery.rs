@@ -11,9 +11,10 @@ use kube::{
     runtime::watcher,
 };
 use lictor_gateway_api::{
-    Route,
+    Policy, Route,
     objects::{GROUP, GatewayClass, new_class},
 };
+use lictor_operator_base::contract::{OWN_GROUP, OWN_VERSION};
 use lictor_runtime::Tasks;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
@@ -36,6 +37,7 @@ const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const PAGE_SIZE: u32 = 100;
 pub(super) const CLASS_KIND: &str = "GatewayClass";
 pub(super) const GATEWAY_KINDS: [&str; 2] = [CLASS_KIND, "Gateway"];
+pub(super) const POLICY_KIND: &str = "GatewayAccessPolicy";
 const TLS_POLICY: &str = "BackendTLSPolicy";
 
 type Resources = BTreeMap<String, ApiResource>;
@@ -58,6 +60,13 @@ pub(super) async fn run<S>(tasks: Tasks, context: Arc<Context<S>>, view: Arc<Sha
         WatchedKind::new(with, "Gateway", |it| &mut it.gateways, identity, PartialEq::eq),
         WatchedKind::new(with, "ReferenceGrant", |it| &mut it.grants, identity, PartialEq::eq),
         WatchedKind::new(with, TLS_POLICY, |it| &mut it.tls_policies, identity, PartialEq::eq),
+        WatchedKind::new(
+            with,
+            POLICY_KIND,
+            |it| &mut it.access_policies,
+            Policy::of,
+            Policy::has_same_spec,
+        ),
         WatchedKind::new(with, "HTTPRoute", |it| &mut it.http_routes, Route::from_http, same_spec),
         WatchedKind::new(with, "GRPCRoute", |it| &mut it.grpc_routes, Route::from_grpc, same_spec),
         WatchedKind::new(with, "TCPRoute", |it| &mut it.tcp_routes, Route::from_tcp, same_spec),
@@ -94,16 +103,17 @@ pub(super) async fn run<S>(tasks: Tasks, context: Arc<Context<S>>, view: Arc<Sha
 
 pub(super) async fn discover(client: &Client, kinds: &[&str]) -> Result<Resources, kube::Error> {
     let mut found = Resources::new();
-    for version in VERSIONS {
+    let own = kinds.contains(&POLICY_KIND).then_some((OWN_GROUP, OWN_VERSION));
+    for (group, version) in own.into_iter().chain(VERSIONS.map(|it| (GROUP, it))) {
         if kinds.iter().all(|it| found.contains_key(*it)) {
             break;
         }
-        let listed = match client.list_api_group_resources(&format!("{GROUP}/{version}")).await {
+        let listed = match client.list_api_group_resources(&format!("{group}/{version}")).await {
             Err(kube::Error::Api(status)) if status.code == 404 => continue,
             other => other?,
         };
         for resource in listed.resources.into_iter().filter(|it| !it.name.contains('/')) {
-            let kind = GroupVersionKind::gvk(GROUP, version, &resource.kind);
+            let kind = GroupVersionKind::gvk(group, version, &resource.kind);
             let versioned = ApiResource::from_gvk_with_plural(&kind, &resource.name);
             found.entry(resource.kind).or_insert(versioned);
         }

@@ -1,4 +1,4 @@
-//! Writes the statuses of classes, Gateways and routes. This runs apart from the records, so that a
+//! Writes the statuses of classes, Gateways, policies and routes. This runs apart from the records, so that a
 //! thousand statuses do not delay a change of the traffic.
 //!
 //! INVARIANT: each write requires the resource version that its status was computed from, so it
@@ -18,7 +18,7 @@ use kube::{
 };
 use lictor_api::types::gateway_api::RecordKind;
 use lictor_gateway_api::{
-    Outputs, class_status_update, gateway_status_update, route_status_update,
+    Outputs, class_status_update, gateway_status_update, policy_status_update, route_status_update,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ use tokio::{
 
 use super::{
     Published,
-    discovery::CLASS_KIND,
+    discovery::{CLASS_KIND, POLICY_KIND},
     view::{SharedView, View},
 };
 use crate::{
@@ -112,12 +112,17 @@ pub(super) fn plan(
         let update = || gateway_status_update(gateway, status, now);
         planner.add(RecordKind::Gateway.as_str(), key, version, update);
     }
+    for (key, status) in &outputs.policy_statuses {
+        let Some(policy) = view.access_policies.known.get(key) else { continue };
+        let update = || policy_status_update(policy, status, now);
+        planner.add(POLICY_KIND, key, policy.resource_version(), update);
+    }
     for (record, parents) in &outputs.route_statuses {
         let routes = match record.kind {
             RecordKind::HttpRoute => &view.http_routes,
             RecordKind::GrpcRoute => &view.grpc_routes,
             RecordKind::TcpRoute => &view.tcp_routes,
-            RecordKind::Secret | RecordKind::Gateway => continue,
+            RecordKind::Secret | RecordKind::GatewayAccessPolicy | RecordKind::Gateway => continue,
         };
         let key = (record.name.namespace.clone(), record.name.name.clone());
         let Some(route) = routes.known.get(&key) else { continue };

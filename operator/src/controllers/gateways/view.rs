@@ -1,6 +1,9 @@
 //! Caches the objects from which gateways are computed.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use k8s_openapi::api::core::v1::{Namespace, Secret, Service};
 use kube::{
@@ -9,7 +12,7 @@ use kube::{
     runtime::watcher::{self, Event},
 };
 use lictor_gateway_api::{
-    BackendService, Route,
+    BackendService, Policy, Route,
     objects::{BackendTlsPolicy, Gateway, GatewayClass, ReferenceGrant},
 };
 use lictor_runtime::Tasks;
@@ -27,10 +30,13 @@ pub(super) struct View {
     pub(super) tcp_routes: ObjectCache<Route>,
     pub(super) grants: ObjectCache<ReferenceGrant>,
     pub(super) tls_policies: ObjectCache<BackendTlsPolicy>,
+    pub(super) access_policies: ObjectCache<Policy>,
     pub(super) services: ObjectCache<BackendService>,
     pub(super) namespace_labels: ObjectCache<BTreeMap<String, String>>,
     /// The resource version of each TLS Secret. Only the Secrets of listeners are ever read.
     pub(super) secret_versions: ObjectCache<Option<String>>,
+    /// The lowercase names of the servers' JWT providers, while a policy needs one.
+    pub(super) jwt_providers: Option<BTreeSet<String>>,
     /// The API version in which each kind is watched, by kind.
     pub(super) resources: BTreeMap<&'static str, ApiResource>,
 }
@@ -57,6 +63,7 @@ impl View {
             self.tcp_routes.is_synced,
             self.grants.is_synced,
             self.tls_policies.is_synced,
+            self.access_policies.is_synced,
             self.services.is_synced,
             self.namespace_labels.is_synced,
             self.secret_versions.is_synced,

@@ -82,10 +82,14 @@ impl ServiceClient {
         connector: &Connector,
     ) -> Result<Self, Failure> {
         let invalid = || format!("the address {:?} is not HOST:PORT", settings.address);
-        let address: Authority = settings.address.parse().map_err(|_| invalid())?;
+        let (mut host, mut port) = (String::new(), 0);
+        if !connector.has_backend() {
+            let address: Authority = settings.address.parse().map_err(|_| invalid())?;
+            (host, port) = (address.host().to_owned(), address.port_u16().ok_or_else(invalid)?);
+        }
         Ok(Self {
-            host: address.host().to_owned(),
-            port: address.port_u16().ok_or_else(invalid)?,
+            host,
+            port,
             is_http2: settings.grpc,
             timeout: match settings.timeout_ms {
                 0 => DEFAULT_TIMEOUT,
@@ -113,6 +117,14 @@ impl ServiceClient {
         };
         let request = build_request().map_err(CheckError::Local)?;
         match Box::pin(self.exchange(request)).await {
+            // The proxies on the way have responded, and a gateway's client must not read their text.
+            Ok(response) if self.connector.has_backend() => match response
+                .headers()
+                .get(REASON_HEADER)
+            {
+                Some(reason) => Err(CheckError::local(format!("the call ended with {reason:?}"))),
+                None => Ok(response),
+            },
             Ok(response) => check_limit_reason(&response).map(|()| response),
             // The sidecar closes its own connections and upstream listeners at this point.
             Err(_) if self.connector.drain.tasks.shutdown().is_cancelled() => {

@@ -17,17 +17,18 @@ use lictor_sidecar_net::{fetch::Failure, http_client::ReceivedBody};
 use prost::Message;
 
 use super::{
-    BodyPrefix, CheckError, Decision,
+    BodyPrefix, CheckError, Decision, Origin,
     client::ServiceClient,
     final_status,
     headers::{PARTIAL_BODY, identity_header, is_protected, parse_added_headers},
+    http_service::HeaderNames,
     messages::{
         ADD_IF_ABSENT, Address, AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse,
         HeaderValueOption, HttpRequest, OVERWRITE_IF_EXISTS, OkHttpResponse, Peer,
         RequestAttributes, SocketAddress, Timestamp,
     },
 };
-use crate::{Caller, connector::Connector, query::replace_query_parameter};
+use crate::{connector::Connector, query::replace_query_parameter};
 
 const CHECK_PATH: &str = "/envoy.service.auth.v3.Authorization/Check";
 /// The compression flag and the length that precede a gRPC message.
@@ -37,6 +38,7 @@ pub(super) struct GrpcService {
     client: ServiceClient,
     uri: Uri,
     metadata: HeaderMap,
+    allowed_headers: HeaderNames,
     sends_raw_body: bool,
 }
 
@@ -56,18 +58,19 @@ impl GrpcService {
         metadata.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         metadata.insert(header::TE, HeaderValue::from_static("trailers"));
         let sends_raw_body = settings.request_body.is_some_and(|body| body.pack_as_bytes);
-        Ok(Self { client, uri, metadata, sends_raw_body })
+        let allowed_headers = HeaderNames::compile(&settings.allowed_headers)?;
+        Ok(Self { client, uri, metadata, allowed_headers, sends_raw_body })
     }
 
     /// Checks a request, or a TCP connection if `request` is `None`.
     pub(super) async fn check(
         &self,
-        caller: &Caller,
+        origin: Origin<'_>,
         request: Option<&mut Parts>,
         body: Option<&BodyPrefix>,
     ) -> Result<Decision, CheckError> {
         let head = request.as_deref();
-        let response = self.client.send(|| self.build_call(caller, head, body)).await?;
+        let response = self.client.send(|| self.build_call(origin, head, body)).await?;
         let answer = self.decode_response(response)?;
         let is_allowed = match answer.status {
             Some(status) => status.code == 0,
@@ -85,11 +88,13 @@ impl GrpcService {
 
     fn build_call(
         &self,
-        caller: &Caller,
+        origin: Origin<'_>,
         request: Option<&Parts>,
         body: Option<&BodyPrefix>,
     ) -> Result<Request<Bytes>, Failure> {
-        let mut http = request.map(|request| http_attributes(caller, request)).transpose()?;
+        let mut http = request
+            .map(|request| http_attributes(origin, request, &self.allowed_headers))
+            .transpose()?;
         if let (Some(http), Some(body)) = (&mut http, body) {
             http.headers.insert(PARTIAL_BODY.to_owned(), body.is_partial.to_string());
             if self.sends_raw_body {
@@ -98,7 +103,7 @@ impl GrpcService {
                 http.body = sanitize_utf8(&body.data);
             }
         }
-        let mut call = Request::new(encode_frame(&check_request(caller, http))?);
+        let mut call = Request::new(encode_frame(&check_request(origin, http))?);
         *call.method_mut() = Method::POST;
         *call.uri_mut() = self.uri.clone();
         *call.headers_mut() = self.metadata.clone();
@@ -203,40 +208,50 @@ fn sanitize_utf8(bytes: &[u8]) -> String {
     text
 }
 
-fn check_request(caller: &Caller, http: Option<HttpRequest>) -> CheckRequest {
+fn check_request(origin: Origin<'_>, http: Option<HttpRequest>) -> CheckRequest {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let time = Some(Timestamp { seconds: now.as_secs(), nanos: now.subsec_nanos() });
     let attributes = AttributeContext {
-        source: Some(peer_attributes(&caller.id, caller.address)),
-        destination: Some(peer_attributes(&caller.local_id, caller.local_address)),
+        source: Some(peer_attributes(origin.ids.map(|[caller, _]| caller), origin.address)),
+        destination: Some(peer_attributes(origin.ids.map(|[_, own]| own), origin.local_address)),
         request: http.map(|http| RequestAttributes { time, http: Some(http) }),
     };
     CheckRequest { attributes: Some(attributes) }
 }
 
-fn peer_attributes(id: &SpiffeId, address: SocketAddr) -> Peer {
+fn peer_attributes(id: Option<&SpiffeId>, address: SocketAddr) -> Peer {
     let socket_address = Some(SocketAddress {
         address: address.ip().to_canonical().to_string(),
         port_value: address.port().into(),
     });
-    Peer { address: Some(Address { socket_address }), principal: id.to_string() }
+    Peer {
+        address: Some(Address { socket_address }),
+        principal: id.map(SpiffeId::to_string).unwrap_or_default(),
+    }
 }
 
-fn http_attributes(caller: &Caller, request: &Parts) -> Result<HttpRequest, Failure> {
+fn http_attributes(
+    origin: Origin<'_>,
+    request: &Parts,
+    allowed: &HeaderNames,
+) -> Result<HttpRequest, Failure> {
     let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let mut headers = BTreeMap::new();
-    for name in request.headers.keys() {
+    for name in
+        request.headers.keys().filter(|it| *it == header::HOST || allowed.is_empty_or_contains(it))
+    {
         let separator = if name == header::COOKIE { "; " } else { "," };
         let values: Vec<String> = request.headers.get_all(name).iter().map(text).collect();
         headers.insert(name.to_string(), values.join(separator));
     }
-    let (name, identity) = identity_header(caller)?;
-    headers.insert(name.to_string(), text(&identity));
+    headers.extend(identity_header(origin)?.map(|(name, id)| (name.to_string(), text(&id))));
     headers.remove(PARTIAL_BODY);
     let host = headers.remove("host").unwrap_or_default();
     let method = request.method.to_string();
     let path = request.uri.path_and_query().map_or("/", |target| target.as_str()).to_owned();
-    let scheme = "http".to_owned();
+    // Only a gateway replaces this header.
+    let scheme = request.headers.get("x-forwarded-proto").filter(|_| origin.ids.is_none());
+    let scheme = scheme.map_or_else(|| "http".to_owned(), text);
     for (name, value) in
         [(":authority", &host), (":method", &method), (":path", &path), (":scheme", &scheme)]
     {

@@ -16,11 +16,13 @@ use lictor_sidecar_net::{
 };
 
 use super::{
-    BodyPrefix, CheckError, Decision,
+    BodyPrefix, CheckError, Decision, Origin,
     client::ServiceClient,
-    headers::{PARTIAL_BODY, identity_header, is_protected, parse_added_headers},
+    headers::{
+        PARTIAL_BODY, add_forwarded_headers, identity_header, is_protected, parse_added_headers,
+    },
 };
-use crate::{Caller, connector::Connector};
+use crate::{connector::Connector, jwt::is_same_cgi_name};
 
 /// The response header in which a service lists request headers to remove, separated by commas.
 const HEADERS_TO_REMOVE: &str = "x-envoy-auth-headers-to-remove";
@@ -31,13 +33,15 @@ pub(super) struct HttpService {
     added_headers: HeaderMap,
     allowed_headers: HeaderNames,
     upstream_headers: HeaderNames,
+    /// The whole names among `upstream_headers`.
+    named_upstream_headers: Vec<HeaderName>,
     appended_upstream_headers: HeaderNames,
     client_headers: HeaderNames,
     client_headers_on_success: HeaderNames,
 }
 
 /// A set of header names, given as patterns.
-struct HeaderNames(Vec<TextMatcher>);
+pub(super) struct HeaderNames(Vec<TextMatcher>);
 
 impl HttpService {
     pub(super) fn new(
@@ -55,6 +59,11 @@ impl HttpService {
             added_headers: parse_added_headers(&settings.added_headers)?,
             allowed_headers: HeaderNames::compile(&settings.allowed_headers)?,
             upstream_headers: HeaderNames::compile(&settings.upstream_headers)?,
+            named_upstream_headers: settings
+                .upstream_headers
+                .iter()
+                .filter_map(whole_name)
+                .collect(),
             appended_upstream_headers: HeaderNames::compile(&settings.appended_upstream_headers)?,
             client_headers: HeaderNames::compile(&settings.client_headers)?,
             client_headers_on_success: HeaderNames::compile(&settings.client_headers_on_success)?,
@@ -63,30 +72,46 @@ impl HttpService {
 
     pub(super) async fn check(
         &self,
-        caller: &Caller,
+        origin: Origin<'_>,
         request: &mut Parts,
         body: Option<&BodyPrefix>,
     ) -> Result<Decision, CheckError> {
-        let response = self.client.send(|| self.check_request(caller, request, body)).await?;
+        let response = self.client.send(|| self.check_request(origin, request, body)).await?;
         let status = response.status();
         if status != StatusCode::OK && (200..500).contains(&status.as_u16()) {
             return Ok(Decision::Deny(self.denial(response)));
         }
-        let (head, received) = response.into_parts();
+        let (mut head, received) = response.into_parts();
         if let Some(error @ ClientError::TooLarge(_)) = received.error {
             return Err(CheckError::local(error));
         }
         if status != StatusCode::OK {
             return Err(CheckError::service(format!("the response has status {status}")));
         }
+        let added = select_headers(&head.headers, |it| self.client_headers_on_success.contains(it));
+        if origin.ids.is_none() {
+            head.headers = select_headers(&head.headers, |name| !describes_response(name));
+            self.remove_forged_headers(&head.headers, &mut request.headers);
+        }
         self.change_request_headers(&head.headers, &mut request.headers);
-        let is_added = |name: &HeaderName| self.client_headers_on_success.contains(name);
-        Ok(Decision::Allow(select_headers(&head.headers, is_added)))
+        Ok(Decision::Allow(added))
+    }
+
+    /// A client must not supply a header that the service may set, even if the service omits it.
+    fn remove_forged_headers(&self, from_service: &HeaderMap, headers: &mut HeaderMap) {
+        let returned = from_service.keys().filter(|name| self.upstream_headers.contains(name));
+        let reserved = Vec::from_iter(returned.chain(&self.named_upstream_headers));
+        let is_forged = |name: &&HeaderName| {
+            !is_protected(name) && reserved.iter().any(|it| is_same_cgi_name(it, name))
+        };
+        for name in Vec::from_iter(headers.keys().filter(is_forged).cloned()) {
+            headers.remove(name);
+        }
     }
 
     fn check_request(
         &self,
-        caller: &Caller,
+        origin: Origin<'_>,
         request: &Parts,
         body: Option<&BodyPrefix>,
     ) -> Result<Request<Bytes>, Failure> {
@@ -96,9 +121,12 @@ impl HttpService {
         if let Some(host) = request.headers.get(header::HOST) {
             headers.insert(header::HOST, host.clone());
         }
-        let (name, identity) = identity_header(caller)?;
-        if self.allowed_headers.contains(&name) {
-            headers.insert(name, identity);
+        match identity_header(origin)? {
+            Some((name, identity)) if self.allowed_headers.contains(&name) => {
+                headers.insert(name, identity);
+            }
+            Some(_) => {}
+            None => add_forwarded_headers(request, &mut headers)?,
         }
         headers.remove(PARTIAL_BODY);
         if let Some(body) = body {
@@ -142,8 +170,7 @@ impl HttpService {
         let mut denial = Response::new(body.into_complete().unwrap_or_default());
         *denial.status_mut() = head.status;
         *denial.headers_mut() = select_headers(&head.headers, |name| {
-            self.client_headers.0.is_empty()
-                || self.client_headers.contains(name)
+            self.client_headers.is_empty_or_contains(name)
                 || name == header::WWW_AUTHENTICATE
                 || name == header::LOCATION
         });
@@ -152,16 +179,32 @@ impl HttpService {
 }
 
 impl HeaderNames {
-    fn compile(patterns: &[v1::TextMatch]) -> Result<Self, Failure> {
+    pub(super) fn compile(patterns: &[v1::TextMatch]) -> Result<Self, Failure> {
         let compile = |pattern: &v1::TextMatch| {
             TextMatcher::compile(&v1::TextMatch { ignore_case: true, ..pattern.clone() })
         };
         Ok(Self(patterns.iter().map(compile).collect::<Result<_, _>>()?))
     }
 
+    pub(super) fn is_empty_or_contains(&self, name: &HeaderName) -> bool {
+        self.0.is_empty() || self.contains(name)
+    }
+
     fn contains(&self, name: &HeaderName) -> bool {
         self.0.iter().any(|pattern| pattern.matches(name.as_str().as_bytes()))
     }
+}
+
+fn whole_name(pattern: &v1::TextMatch) -> Option<HeaderName> {
+    match pattern.comparison.as_ref()? {
+        v1::text_match::Comparison::Exact(name) => name.parse().ok(),
+        _ => None,
+    }
+}
+
+/// On a request, these headers would misdescribe the client's body.
+fn describes_response(name: &HeaderName) -> bool {
+    name.as_str().starts_with("content-") || name == header::SET_COOKIE
 }
 
 /// Copies the selected headers, except for protected ones.

@@ -16,7 +16,7 @@ fn object(kind: &str, name: &str, spec: &Value) -> String {
     json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": kind, "metadata": {"name": name}, "spec": spec}).to_string()
 }
 
-fn route(name: &str, rule: &Value) -> String {
+pub(super) fn route(name: &str, rule: &Value) -> String {
     object("HTTPRoute", name, &json!({"parentRefs": [{"name": "kiosk"}], "rules": [rule]}))
 }
 
@@ -41,7 +41,7 @@ fn address(cluster: &Cluster) -> String {
     kubectl(cluster, &["get", "gateway/kiosk", "-o=jsonpath={.status.addresses[0].value}"])
 }
 
-fn expect(cluster: &Cluster, path_and_flags: &str, suffix: &str) {
+pub(super) fn expect(cluster: &Cluster, path_and_flags: &str, suffix: &str) {
     let request = format!(
         "echo $(curl -qs -m 5 --noproxy '*' -w ' %{{http_code}}' {}{path_and_flags})",
         address(cluster)

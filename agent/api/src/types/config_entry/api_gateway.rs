@@ -6,7 +6,8 @@ use super::{
     API_GATEWAY, ConfigEntry, INLINE_CERTIFICATE,
     common::{StringMap, TLS_VERSION},
     gateway_options::{
-        CorsPolicy, EntryStatus, HttpsRedirect, ListenerClients, ListenerHeaders, RedirectFilter,
+        AccessRules, CorsPolicy, EntryStatus, HttpsRedirect, ListenerClients, ListenerHeaders,
+        RedirectFilter,
     },
     kinds::Type::{Integer, Lower, Range, Status, Text, Upper},
     permissions::JwtRequirement,
@@ -70,6 +71,8 @@ records! {
         "Clients" => clients: Option<ListenerClients>,
         "RedirectToHTTPS" => https_redirect: Option<HttpsRedirect>,
         "Headers" => headers: Option<ListenerHeaders>,
+        /// Applies to every route of the listener, in addition to the route's own rules.
+        "Access" => access: Option<AccessRules>,
     }
 
     /// Requirements for the requests of an API gateway listener.
@@ -118,6 +121,7 @@ records! {
         "JWT" always => jwt: Option<JwtRequirement>,
         "Redirect" => redirect: Option<RedirectFilter>,
         "CORS" => cors: Option<CorsPolicy>,
+        "Access" => access: Option<AccessRules>,
     }
 
     /// Changes to a response before it is returned.
@@ -198,6 +202,25 @@ impl HttpRouteRule {
 }
 
 impl ConfigEntry {
+    /// Returns the access rules of a gateway's entry or of a route.
+    pub fn access_rules(&self) -> Vec<&AccessRules> {
+        match self {
+            Self::ApiGateway(gateway) => {
+                gateway.listeners.iter().flat_map(|it| &it.access).collect()
+            }
+            Self::IngressGateway(gateway) => {
+                let services = gateway.listeners.iter().flat_map(|it| &it.services);
+                let of_listeners = gateway.listeners.iter().flat_map(|it| &it.access);
+                of_listeners.chain(services.flat_map(|it| &it.access)).collect()
+            }
+            Self::HttpRoute(route) => {
+                let filters = route.rules.iter().flat_map(HttpRouteRule::all_filters);
+                filters.flat_map(|it| &it.access).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Returns the JWT requirements of an `api-gateway` or `http-route` entry.
     pub fn gateway_jwt_requirements(&self) -> Vec<&JwtRequirement> {
         match self {

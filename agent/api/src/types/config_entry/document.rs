@@ -210,6 +210,13 @@ impl Reader {
             Type::Nanoseconds => {
                 u64::try_from(duration(path, value)?.0.as_nanos()).unwrap_or(u64::MAX).into()
             }
+            // An empty list becomes an absent one, which would allow every client.
+            Type::List(_)
+                if path.ends_with(".AllowedNetworks")
+                    && value.as_array().is_some_and(Vec::is_empty) =>
+            {
+                return Err(rule_error("{at} is empty: add a network, or remove it", path, ""));
+            }
             Type::List(of) => {
                 let items = match value {
                     Value::Null => Vec::new(),

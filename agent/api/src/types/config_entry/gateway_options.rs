@@ -1,7 +1,12 @@
 //! The settings and the status that several kinds of gateway entries share.
 
-use super::schema::Schema;
+use super::{
+    kinds::Type::{self, Optional, Range},
+    schema::Schema,
+};
 use crate::GoDuration;
+
+const BODY_LIMIT: Type = Optional(&Range(1, i64::MAX, "{at} is {}: use at least 1, or remove it"));
 
 records! {
     /// How a listener learns the address of its clients, and how it limits them.
@@ -51,6 +56,43 @@ records! {
         "ExposeHeaders" => expose_headers: Vec<String>,
         "AllowCredentials" => allow_credentials: bool,
         "MaxAge" => max_age: GoDuration,
+    }
+
+    /// Rules that a gateway's clients must all pass.
+    pub struct AccessRules {
+        /// If not empty, the client's address must be in one of these networks.
+        "AllowedNetworks" => allowed_networks: Vec<String>,
+        /// Takes precedence over `allowed_networks`.
+        "DeniedNetworks" => denied_networks: Vec<String>,
+        "RateLimit" => rate_limit: Option<ClientRateLimit>,
+        "MaxBodyBytes" => max_body_bytes: Option<u64> = BODY_LIMIT,
+        "ExternalAuth" => external_auth: Option<ExternalAuth>,
+    }
+
+    /// Limits the requests of each client on each instance of a gateway.
+    pub struct ClientRateLimit {
+        "Requests" => requests: u32,
+        /// 0 means one second.
+        "Per" => per: GoDuration,
+        /// 0 means `requests`.
+        "Burst" => burst: u32,
+    }
+
+    /// A mesh service that decides each request.
+    pub struct ExternalAuth {
+        "Service" => service: String,
+        /// `http`, which is the default, or `grpc`.
+        "Protocol" => protocol: String,
+        /// 0 means five seconds.
+        "Timeout" => timeout: GoDuration,
+        /// For HTTP, the text that precedes the request's path.
+        "Path" => path: String,
+        /// The request headers that the service receives.
+        "AllowedHeaders" => allowed_headers: Vec<String>,
+        /// For HTTP, the headers of the service's response that the backend receives.
+        "AllowedResponseHeaders" => allowed_response_headers: Vec<String>,
+        /// The number of bytes from the start of the body that the service receives.
+        "ForwardBodyBytes" => forward_body_bytes: u32,
     }
 
     /// The status of an API gateway or a route. Servers compute it for each response. It is empty

@@ -2,7 +2,7 @@
 
 use super::{
     common::{HeaderModifiers, PassiveHealthCheck, StringMap, TLS_VERSION},
-    gateway_options::{CorsPolicy, HttpsRedirect, ListenerClients, ListenerHeaders},
+    gateway_options::{AccessRules, CorsPolicy, HttpsRedirect, ListenerClients, ListenerHeaders},
     kinds::Type::Lower,
     schema::Schema,
 };
@@ -46,6 +46,8 @@ records! {
         "Clients" => clients: Option<ListenerClients>,
         "RedirectToHTTPS" => https_redirect: Option<HttpsRedirect>,
         "Headers" => headers: Option<ListenerHeaders>,
+        /// Applies to every service of the listener, in addition to the service's own rules.
+        "Access" => access: Option<AccessRules>,
     }
 
     /// A service behind an ingress listener.
@@ -62,6 +64,7 @@ records! {
         "PassiveHealthCheck" => passive_health_check: Option<PassiveHealthCheck>,
         "Meta" => meta: StringMap,
         "CORS" => cors: Option<CorsPolicy>,
+        "Access" => access: Option<AccessRules>,
     }
 
     /// The certificate for the hosts of one ingress service.

@@ -24,7 +24,9 @@ pub(super) fn parent_findings(explanation: &RouteExplanation) -> Vec<Finding> {
     let mut findings = vec![Finding::ok("route", text)];
     if !other_parents.is_empty() {
         let others = Vec::from_iter(other_parents.iter().map(ToString::to_string)).join(", ");
-        let text = format!("other routes apply to {others}; -header 'host: NAME:PORT' selects one");
+        let text = format!(
+            "other ports with routes include {others}; -header 'host: NAME:PORT' selects one"
+        );
         findings.push(Finding::ok("route", text));
     }
     if explanation.routes.is_empty() {

@@ -119,6 +119,10 @@ fn listener_findings(facts: &ExplainFacts, gateway: &GatewayExplanation) -> Vec<
             );
             findings.push(Finding::ok("jwt", text));
         }
+        for rule in &route.access_rules {
+            findings
+                .push(Finding::ok("access", format!("on port {}, {rule}", route.listener.port)));
+        }
     }
     if !gateway.forwarded_path.is_empty() {
         let text = format!("{source} forwards the request as {}", gateway.forwarded_path);

@@ -131,6 +131,9 @@ pub(super) fn route_findings(facts: &ExplainFacts) -> Vec<Finding> {
     let name = &facts.destination.name;
     let is_routed = matches!(explanation.protocol.as_str(), "http" | "http2" | "grpc");
     let mut findings = parent_findings(explanation);
+    if explanation.attached.as_ref().is_some_and(|it| it.exceeded_limit.is_some()) {
+        return findings;
+    }
     if facts.has_request && !is_routed && !all_splits(explanation).any(|split| split.is_http) {
         let text = format!("{name} is proxied as TCP, so the request's details have no effect");
         let mend = format!("set Protocol = \"http\" in the service-defaults entry of {name}");

@@ -22,13 +22,21 @@ use crate::{
 pub struct Route {
     /// See [`is_acme_route`].
     pub is_acme: bool,
-    pub jwt: Vec<v1::JwtRequirement>,
+    pub guard: Guard,
     pub cors: Option<Box<Cors>>,
     pub redirect: Option<Box<Redirect>>,
     pub request_headers: Vec<HeaderEditor>,
     pub response_headers: Vec<HeaderEditor>,
     /// In the order of the route's message.
     pub splits: Vec<Split>,
+}
+
+/// The conditions under which a route admits a request.
+#[derive(Debug, Clone, Default)]
+pub struct Guard {
+    pub jwt: Box<[v1::JwtRequirement]>,
+    /// The IDs of access policies.
+    pub policies: Box<[String]>,
 }
 
 /// A compiled [`v1::GatewaySplit`].
@@ -74,6 +82,16 @@ pub fn is_acme_route(route: &v1::GatewayRoute) -> bool {
     matches!(path, Some(Exact(it) | Prefix(it)) if it.starts_with("/.well-known/acme-challenge"))
 }
 
+impl Guard {
+    pub fn of(route: &v1::GatewayRoute) -> Self {
+        Self { jwt: route.jwt.as_slice().into(), policies: route.access_policies.as_slice().into() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.jwt.is_empty() && self.policies.is_empty()
+    }
+}
+
 impl Route {
     /// Compiles the actions of a route.
     ///
@@ -88,7 +106,7 @@ impl Route {
         let redirect = route.redirect.as_ref().map(|it| Redirect::compile(it, Some(route)));
         Ok(Self {
             is_acme: is_acme_route(route),
-            jwt: route.jwt.clone(),
+            guard: Guard::of(route),
             cors: route.cors.as_ref().map(Cors::compile).transpose()?.map(Box::new),
             redirect: redirect.transpose()?.map(Box::new),
             request_headers: compile_editors(&route.request_headers)?,

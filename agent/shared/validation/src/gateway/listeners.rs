@@ -11,7 +11,7 @@ use lictor_rules::gateway::{
     convert::{ingress_route, listener_options},
 };
 
-use super::{Checked, check_each, check_jwt, hosts::check_host, tls::TlsParameters};
+use super::{Checked, check_access, check_each, check_jwt, hosts::check_host, tls::TlsParameters};
 use crate::{
     proxy_settings::check_header_limit,
     quote::quote,
@@ -122,6 +122,7 @@ fn check_api_listener(listener: &ApiGatewayListener) -> Checked {
         }
         check_jwt(jwt).map_err(|problem| format!("{field}.{problem}"))?;
     }
+    check_access(listener.access.as_ref(), is_tcp)?;
     let (clients, https_redirect) = (listener.clients.as_ref(), listener.https_redirect.as_ref());
     SharedOptions { clients, https_redirect, headers: listener.headers.as_ref(), is_tcp, has_tls }
         .check()
@@ -146,6 +147,7 @@ fn check_ingress_listener(listener: &IngressListener, of_gateway: &GatewayTls) -
         TlsParameters::of_ingress(tls).inherit_versions(inherited).check()?;
     }
     let (is_tcp, has_tls) = (listener.protocol == TCP, ingress_has_tls(listener, of_gateway));
+    check_access(listener.access.as_ref(), is_tcp)?;
     let (clients, https_redirect) = (listener.clients.as_ref(), listener.https_redirect.as_ref());
     SharedOptions { clients, https_redirect, headers: listener.headers.as_ref(), is_tcp, has_tls }
         .check()?;
@@ -182,5 +184,6 @@ fn check_ingress_service(service: &IngressService, is_tcp: bool) -> Checked {
         }
     }
     check_headers(request, response)?;
+    check_access(service.access.as_ref(), is_tcp).map_err(|problem| format!(".{problem}"))?;
     check_route(&ingress_route(&service.name, service)).map_err(|error| format!(": {error}"))
 }

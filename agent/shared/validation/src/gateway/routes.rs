@@ -14,7 +14,7 @@ use lictor_rules::{
     gateway::{check_route, convert::http_rule},
 };
 
-use super::{Checked, check_each, check_jwt, hosts::check_host};
+use super::{Checked, check_access, check_each, check_jwt, hosts::check_host};
 use crate::request_rules::check_range;
 
 /// Maximum number of matches, services or header filters of one rule. A gateway gets a copy of the
@@ -105,9 +105,11 @@ fn check_service(service: &HttpService) -> Checked {
     check_service_name(&service.name)?;
     check_range(".Weight", service.weight, 0, u32::MAX.into())?;
     let filters = &service.filters;
-    for (field, is_set) in
-        [("CORS", filters.cors.is_some()), ("Redirect", filters.redirect.is_some())]
-    {
+    for (field, is_set) in [
+        ("CORS", filters.cors.is_some()),
+        ("Redirect", filters.redirect.is_some()),
+        ("Access", filters.access.is_some()),
+    ] {
         if is_set {
             return Err(format!(
                 ".Filters.{field} applies before a service is chosen: move it to the Filters of \
@@ -122,6 +124,8 @@ fn check_service(service: &HttpService) -> Checked {
 /// Consul's Go client write an invalid rewrite in a rule without services.
 fn check_filters(filters: &HttpFilters, response: &HttpResponseFilters, forwards: bool) -> Checked {
     check_jwt(filters.jwt.as_ref()).map_err(|problem| format!(".Filters.{problem}"))?;
+    check_access(filters.access.as_ref(), false)
+        .map_err(|problem| format!(".Filters.{problem}"))?;
     check_count(".Filters.Headers", filters.headers.len())?;
     check_count(".ResponseFilters.Headers", response.headers.len())?;
     let services = if forwards { vec![HttpService::default()] } else { Vec::new() };

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use lictor_api::types::gateway_api::{
-    CertificateRecord, GatewayRecord, ObjectName, PodGateway, Record, RecordDigest, RecordKey,
-    RecordKind, RecordUpdate, RouteRecord,
+    CertificateRecord, GatewayRecord, ObjectName, PodGateway, PolicyRecord, Record, RecordDigest,
+    RecordKey, RecordKind, RecordUpdate, RouteRecord,
 };
 
 use super::{AttachedRoutes, Topic, watch::Change};
 
 /// The records of all Kubernetes clusters.
 ///
-/// A change to a gateway or certificate touches its own [`Topic::kubernetes_object`]. A change to a
+/// A change to a gateway, certificate or policy touches its own [`Topic::kubernetes_object`]. A change to a
 /// route touches the topic of each old and new gateway.
 #[derive(Debug, Clone, Default)]
 pub struct GatewayRecords {
@@ -44,6 +44,14 @@ impl GatewayRecords {
         let key = RecordKey { kind: RecordKind::Secret, name: secret.clone() };
         match self.get(cluster, &key)? {
             Record::Certificate(record) => Some(record),
+            _ => None,
+        }
+    }
+
+    pub fn policy(&self, cluster: &str, name: &ObjectName) -> Option<&PolicyRecord> {
+        let key = RecordKey { kind: RecordKind::GatewayAccessPolicy, name: name.clone() };
+        match self.get(cluster, &key)? {
+            Record::Policy(record) => Some(record),
             _ => None,
         }
     }

@@ -33,7 +33,7 @@ pub struct OpenRoutes {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cost {
-    /// The creation time of the Service's oldest route.
+    /// The creation time of the Service's newest route, so that a new route displaces no other Service.
     created: i64,
     bytes: usize,
 }
@@ -148,7 +148,7 @@ fn estimate_cost(
     };
     let of_backends = backends.into_iter().map(|it| of_backend(&it.service));
     let bytes = of_ports.chain(of_backends).fold(0, usize::saturating_add);
-    Some(Cost { created: own().map(|route| route.created).min()?, bytes })
+    Some(Cost { created: own().map(|route| route.created).max()?, bytes })
 }
 
 /// A sidecar has a copy of a port's routes for each kind of address and each IP family.

@@ -154,8 +154,11 @@ impl Reporter<'_> {
         services: Vec<String>,
     ) -> Vec<GatewayBackend> {
         let http_routes = routes.virtual_hosts.iter().flat_map(|host| &host.routes);
-        let http_backends: BTreeSet<_> =
-            http_routes.flat_map(|route| &route.splits).map(|split| fold(&split.service)).collect();
+        let policies =
+            http_routes.clone().flat_map(|it| routes.policies.select(&it.access_policies));
+        let authorizers = policies.flat_map(|it| &it.authorization).map(|it| &it.address);
+        let forwarded = http_routes.flat_map(|route| &route.splits).map(|split| &split.service);
+        let http_backends = BTreeSet::from_iter(forwarded.chain(authorizers).map(|it| fold(it)));
         let is_from_wildcard = view.wildcard_test();
         let mut backends = Vec::new();
         for service in services {

@@ -24,6 +24,7 @@ use lictor_core::{
     acl::{Access, Caller},
     state::{State, WatchSet},
 };
+use lictor_rules::gateway::describe_policy;
 
 use super::conditions::describe_conditions;
 use crate::{
@@ -171,7 +172,10 @@ impl<'a> GatewayView<'a> {
         let redirect = unconditional_redirect(listener)
             .filter(|_| !lictor_rules::gateway::is_acme_route(route))
             .or(route.redirect.as_ref());
-        let refusal = if !jwt_providers.iter().all(|names| names.iter().any(exists)) {
+        let policies = || routes.policies.select(&route.access_policies);
+        let refusal = if policies().any(|policy| !policy.problem.is_empty()) {
+            INVALID_ROUTE_REASON
+        } else if !jwt_providers.iter().all(|names| names.iter().any(exists)) {
             Class::JwtRefused.as_str()
         } else if redirect.is_none() && route.splits.iter().all(|split| split.weight == 0) {
             INVALID_ROUTE_REASON
@@ -189,6 +193,7 @@ impl<'a> GatewayView<'a> {
             kubernetes_route: None,
             conditions,
             jwt_providers,
+            access_rules: policies().flat_map(describe_policy).collect(),
             redirect_status: redirect.map_or(0, |it| if it.status == 0 { 302 } else { it.status }),
             refusal: refusal.to_owned(),
             splits: describe_splits(routes, &route.splits),
@@ -298,9 +303,13 @@ pub(super) fn tcp_routes(routes: &GatewayRoutes) -> impl Iterator<Item = Gateway
         } else {
             describe_splits(routes, &listener.tcp_splits)
         };
+        let policies = || routes.policies.select(&listener.access_policies);
+        let is_denied = policies().any(|it| !it.problem.is_empty() || it.authorization.is_some());
         Some(GatewayRoute {
             listener: describe_listener(listener),
             splits,
+            access_rules: policies().flat_map(describe_policy).collect(),
+            refusal: if is_denied { INVALID_ROUTE_REASON } else { "" }.to_owned(),
             ..GatewayRoute::default()
         })
     })

@@ -12,8 +12,8 @@ use super::{
     api_listeners::Listeners,
     builder::{MAX_BYTES, OVERHEAD_BYTES, RouteBuilder, backend_bytes, route_bytes},
     host_table::{HostTable, RouteSize},
-    model::{Backend, GatewayRoutes},
-    route_entry::{RouteEntry, convert_rules},
+    model::{Backend, BackendProtocol, GatewayRoutes},
+    route_entry::{RouteEntry, convert_rules, rule_policy_id},
 };
 
 /// The reasons why routes are not bound, by protocol, route name and position in `Parents`.
@@ -24,14 +24,18 @@ type Placement = (usize, Option<String>);
 
 /// `routes` are those that name the gateway as a parent, sorted by name.
 pub(super) fn compile<'a>(
-    builder: RouteBuilder<'_>,
+    mut builder: RouteBuilder<'_>,
     gateway: &'a ApiGateway,
     mut routes: Vec<RouteEntry<'a>>,
 ) -> (GatewayRoutes, Rejections<'a>) {
     let listeners = Listeners::compile(&builder.state.config_entries, builder.topics, gateway);
+    let tables = Vec::from_iter(listeners.all.iter().map(|listener| {
+        let id = || format!("listener/{}", listener.entry.name);
+        HostTable::new(listener, builder.add_policy(listener.entry.access.as_ref(), id))
+    }));
     let mut binder = Binder {
         builder,
-        tables: listeners.all.iter().map(HostTable::new).collect(),
+        tables,
         listeners,
         tcp_routes: BTreeMap::new(),
         rejections: Rejections::new(),
@@ -74,18 +78,20 @@ impl<'a> Binder<'a, '_> {
         }
     }
 
-    /// INVARIANT: the requests of a route that requires a JWT never reach a broader route.
+    /// INVARIANT: the requests of a route with a JWT requirement or access rules never reach a broader route.
     fn reject_oversized(&mut self, route: &'a HttpRoute) {
         let (entry, mut reason) = (RouteEntry::Http(route), size_limit_reason());
         let mut filters = route.rules.iter().flat_map(HttpRouteRule::all_filters);
-        let requires_jwt = filters.any(|filters| filters.jwt.is_some());
-        if requires_jwt {
-            reason.push_str("; until then its listeners serve no route, because it requires a JWT");
+        let is_protected = filters.any(|filters| filters.jwt.is_some() || filters.access.is_some());
+        if is_protected {
+            reason.push_str(
+                "; until then its listeners serve no route, because it requires a JWT or has Access",
+            );
         }
         for (position, parent) in entry.parents_for(self.builder.gateway) {
             self.reject(entry, position, reason.clone());
             let selected = self.listeners.select(&parent.section_name, "http").unwrap_or_default();
-            for listener in selected.into_iter().filter(|_| requires_jwt) {
+            for listener in selected.into_iter().filter(|_| is_protected) {
                 self.tables[listener].is_closed = true;
             }
         }
@@ -138,6 +144,10 @@ impl<'a> Binder<'a, '_> {
         if !self.builder.reserve(bytes) {
             return false;
         }
+        for (position, rule) in route.rules.iter().enumerate() {
+            self.builder
+                .add_policy(rule.filters.access.as_ref(), || rule_policy_id(route, position));
+        }
         for split in rules.iter_mut().flat_map(|rule| &mut rule.splits) {
             let backend = self.builder.resolve(&split.service);
             self.builder.set_backend(split, backend);
@@ -168,7 +178,10 @@ impl<'a> Binder<'a, '_> {
                 Some(name) if name == route.name => is_bound = true,
                 Some(name) => older_route = Some(name),
                 None if self.builder.reserve(backend_bytes(&service.name)) => {
-                    let backend = Backend { is_tcp: true, ..self.builder.resolve(&service.name) };
+                    let backend = Backend {
+                        protocol: BackendProtocol::Tcp,
+                        ..self.builder.resolve(&service.name)
+                    };
                     let id = self.builder.add_backend(backend);
                     self.tcp_routes.insert(position, (route.name.as_str(), id));
                     is_bound = true;
@@ -193,6 +206,7 @@ impl<'a> Binder<'a, '_> {
     fn finish(self) -> (GatewayRoutes, Rejections<'a>) {
         let Self { builder, listeners, tables, mut tcp_routes, rejections } = self;
         let mut routes = builder.routes;
+        let mut policies = Vec::from_iter(tables.iter().map(|table| table.policy.clone()));
         for (listener, table) in listeners.all.iter().zip(tables) {
             if listener.problem.is_none() && listener.entry.protocol == "http" {
                 table.append_virtual_hosts(&mut routes.virtual_hosts);
@@ -202,7 +216,10 @@ impl<'a> Binder<'a, '_> {
             let tcp_backend = tcp_routes.remove(&port.first).map(|(_, backend)| backend);
             // A TCP listener without a route stays closed, because an empty backend selects HTTP.
             if tcp_backend.is_some() || listeners.all[port.first].entry.protocol == "http" {
-                routes.listeners.push(port.into_message(tcp_backend.unwrap_or_default()));
+                let policy = policies[port.first].take().filter(|_| tcp_backend.is_some());
+                let mut message = port.into_message(tcp_backend.unwrap_or_default());
+                message.access_policies.extend(policy);
+                routes.listeners.push(message);
             }
         }
         (routes, rejections)

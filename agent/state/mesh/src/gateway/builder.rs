@@ -1,18 +1,19 @@
 //! Collects the routes and backends of one gateway, within a size limit.
 
-use lictor_api::mesh::v1;
+use lictor_api::{mesh::v1, types::config_entry::AccessRules};
 use lictor_core::state::{State, WatchSet};
+use lictor_rules::gateway::access_policy;
 use prost::Message as _;
 
-use super::model::{Backend, GatewayRoutes};
+use super::model::{Backend, BackendProtocol, GatewayRoutes};
 use crate::upstream_name;
 
 /// Maximum total size of one gateway's routes, hosts and backends. Every host has its own copy of
 /// its routes, so a few entries could otherwise expand to gigabytes.
 ///
 /// INVARIANT: a snapshot fits in the 64 MiB that sidecars and relays accept. It also holds up to
-/// 16 MiB of the backends' own routes, about 16 MiB of endpoints, and 4 MiB each of certificates
-/// and JWT providers.
+/// 16 MiB of the backends' own routes, about 16 MiB of endpoints, and 4 MiB each of certificates,
+/// JWT providers and access policies.
 pub(super) const MAX_BYTES: usize = 16 << 20;
 /// Added for each route, split and host, which need far more memory than their encoded size.
 pub(super) const OVERHEAD_BYTES: usize = 128;
@@ -55,6 +56,36 @@ impl<'a> RouteBuilder<'a> {
         let id = backend.id();
         self.routes.backends.entry(id.clone()).or_insert(backend);
         id
+    }
+
+    /// Adds the policy for `rules` and its authorization service. Returns its ID.
+    pub(super) fn add_policy(
+        &mut self,
+        rules: Option<&AccessRules>,
+        id: impl FnOnce() -> String,
+    ) -> Option<String> {
+        let (rules, id) = (rules?, id());
+        if self.routes.policies.get(&id).is_none() {
+            let policy = self.compile_policy(rules);
+            self.routes.policies.insert(&id, policy);
+        }
+        Some(id)
+    }
+
+    fn compile_policy(&mut self, rules: &AccessRules) -> Result<v1::AccessPolicy, String> {
+        let mut policy = access_policy(rules).map_err(|error| error.0)?;
+        if let Some(service) = &mut policy.authorization {
+            let protocol = if service.grpc { BackendProtocol::Grpc } else { BackendProtocol::Http };
+            let backend = Backend { protocol, ..self.resolve(&service.address) };
+            if !self.reserve(backend_bytes(&backend.service)) {
+                return Err(format!(
+                    "the gateway's routes exceed {MAX_BYTES} bytes: use fewer routes"
+                ));
+            }
+            service.address.clone_from(&backend.service);
+            policy.authorization_backend = self.add_backend(backend);
+        }
+        Ok(policy)
     }
 
     pub(super) fn set_backend(&mut self, split: &mut v1::GatewaySplit, backend: Backend) {

@@ -32,8 +32,20 @@ pub(crate) struct Guards {
     backends: BTreeMap<String, Conditions>,
 }
 
-/// An encoded JWT requirement.
-type Requirement = Vec<u8>;
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Requirement {
+    /// In its encoded form.
+    Jwt(Vec<u8>),
+    /// The number of a set of networks and an authorization service. Equal policies share it.
+    Access(usize),
+}
+
+/// Numbers the policies that restrict who may call. Limits on the rate and the body do not count.
+#[derive(Default)]
+struct Restrictions<'a> {
+    by_id: BTreeMap<&'a str, Option<usize>>,
+    by_content: BTreeMap<Vec<u8>, usize>,
+}
 
 #[derive(Debug, Clone, Default)]
 struct Conditions {
@@ -62,20 +74,29 @@ pub(crate) type RefusedTargets = BTreeMap<String, Violation>;
 impl Guards {
     pub(crate) fn new(gateway: &str, routes: &GatewayRoutes) -> Self {
         let mut backends = BTreeMap::<String, Conditions>::new();
-        let mut add = |id: &str, port, jwt: &[v1::JwtRequirement], is_open| {
+        let mut add = |id: &str, port, required: &BTreeSet<Requirement>, is_open| {
             if let Some(backend) = routes.backends.get(id).filter(|it| !it.is_outside_mesh()) {
-                backends.entry(fold(&backend.service).into()).or_default().add(port, jwt, is_open);
+                let conditions = backends.entry(fold(&backend.service).into()).or_default();
+                conditions.add(port, required, is_open);
             }
         };
+        let mut restrictions = Restrictions::default();
         for listener in &routes.listeners {
+            let required = restrictions.of(routes, &listener.access_policies);
             let ids =
                 listener.tcp_splits.iter().map(|it| &it.backend).chain([&listener.tcp_backend]);
-            ids.for_each(|id| add(id, listener.port, &[], true));
+            ids.for_each(|id| add(id, listener.port, &required, true));
         }
         for host in &routes.virtual_hosts {
             for route in &host.routes {
+                let mut required = restrictions.of(routes, &route.access_policies);
+                required.extend(route.jwt.iter().map(|it| Requirement::Jwt(it.encode_to_vec())));
                 for split in &route.splits {
-                    add(&split.backend, host.port, &route.jwt, is_open(route, split));
+                    add(&split.backend, host.port, &required, is_open(route, split));
+                }
+                // The chain of an authorization service also runs with the gateway's identity.
+                for policy in routes.policies.select(&route.access_policies) {
+                    add(&policy.authorization_backend, host.port, &BTreeSet::new(), false);
                 }
             }
         }
@@ -136,12 +157,26 @@ impl Guards {
     }
 }
 
+impl<'a> Restrictions<'a> {
+    fn of(&mut self, routes: &'a GatewayRoutes, ids: &'a [String]) -> BTreeSet<Requirement> {
+        let numbers = routes.policies.select(ids).filter_map(|policy| {
+            *self.by_id.entry(&policy.id).or_insert_with(|| {
+                let (id, next) = (String::new(), self.by_content.len());
+                let content =
+                    v1::AccessPolicy { id, rate_limit: None, max_body_bytes: 0, ..policy.clone() };
+                let content = Some(content.encode_to_vec()).filter(|it| !it.is_empty())?;
+                Some(*self.by_content.entry(content).or_insert(next))
+            })
+        });
+        numbers.map(Requirement::Access).collect()
+    }
+}
+
 impl Conditions {
-    fn add(&mut self, port: u32, jwt: &[v1::JwtRequirement], is_open: bool) {
-        let required = BTreeSet::from_iter(jwt.iter().map(|it| it.encode_to_vec()));
+    fn add(&mut self, port: u32, required: &BTreeSet<Requirement>, is_open: bool) {
         self.on_all_routes =
-            if self.ports.is_empty() { required.clone() } else { &self.on_all_routes & &required };
-        self.on_some_route.extend(required);
+            if self.ports.is_empty() { required.clone() } else { &self.on_all_routes & required };
+        self.on_some_route.extend(required.iter().cloned());
         self.ports.insert(port);
         self.open_ports.extend(is_open.then_some(port));
     }
@@ -159,7 +194,7 @@ impl Refusal {
     pub(crate) fn violation(&self, state: &State) -> Violation {
         let Self { rule, gateway, backend, source, target, guardian } = self;
         let conditions = match rule {
-            Rule::GatewayJwt => "JWT requirement",
+            Rule::GatewayJwt => "JWT requirement or access rules",
             _ => "ports, matches or filters",
         };
         // The reader may lack permission to see another guardian.

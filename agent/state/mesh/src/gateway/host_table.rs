@@ -34,10 +34,12 @@ pub(super) struct HostTable {
     fallback_bytes: usize,
     override_jwt: Option<v1::JwtRequirement>,
     default_jwt: Option<v1::JwtRequirement>,
+    /// The ID of the listener's access policy.
+    pub(super) policy: Option<String>,
 }
 
 impl HostTable {
-    pub(super) fn new(listener: &Listener<'_>) -> Self {
+    pub(super) fn new(listener: &Listener<'_>, policy: Option<String>) -> Self {
         Self {
             is_closed: false,
             port: listener.entry.port,
@@ -48,12 +50,13 @@ impl HostTable {
             fallback_bytes: 0,
             override_jwt: listener.override_jwt(),
             default_jwt: listener.default_jwt(),
+            policy,
         }
     }
 
     /// Returns by how many bytes [`Self::add`] would enlarge the virtual hosts.
     pub(super) fn added_bytes(&self, host: Option<&str>, size: RouteSize) -> usize {
-        let bytes = self.bytes_with_jwt(size);
+        let bytes = self.bytes_with_guards(size);
         match host {
             None => bytes * (1 + self.specific_hosts.len()),
             Some(host) if host == self.own_host || self.specific_hosts.contains_key(host) => bytes,
@@ -65,7 +68,7 @@ impl HostTable {
     pub(super) fn add(&mut self, host: Option<String>, routes: &[SharedRoute], size: RouteSize) {
         if host.is_none() {
             self.fallback_routes.extend_from_slice(routes);
-            self.fallback_bytes += self.bytes_with_jwt(size);
+            self.fallback_bytes += self.bytes_with_guards(size);
         }
         match host.filter(|host| *host != self.own_host) {
             Some(host) => self.specific_hosts.entry(host).or_default().extend_from_slice(routes),
@@ -78,21 +81,29 @@ impl HostTable {
             self.specific_hosts.clear();
             self.own_routes.clear();
         }
-        let Self { port, override_jwt, default_jwt, mut fallback_routes, mut own_routes, .. } =
-            self;
-        let with_jwt = |route: SharedRoute| {
+        let Self {
+            port,
+            override_jwt,
+            default_jwt,
+            policy,
+            mut fallback_routes,
+            mut own_routes,
+            ..
+        } = self;
+        let with_guards = |route: SharedRoute| {
             let mut route = Rc::unwrap_or_clone(route);
             if route.jwt.is_empty() {
                 route.jwt.extend(default_jwt.clone());
             }
             route.jwt.extend(override_jwt.clone());
+            route.access_policies.splice(..0, policy.clone());
             route
         };
         let virtual_host = |host: String, routes: Vec<SharedRoute>| v1::VirtualHost {
             id: format!("{port}/{host}"),
             port,
             hosts: vec![host],
-            routes: routes.into_iter().map(with_jwt).collect(),
+            routes: routes.into_iter().map(with_guards).collect(),
             ..v1::VirtualHost::default()
         };
         sort_by_precedence(&mut fallback_routes);
@@ -111,9 +122,10 @@ impl HostTable {
         }
     }
 
-    fn bytes_with_jwt(&self, size: RouteSize) -> usize {
+    fn bytes_with_guards(&self, size: RouteSize) -> usize {
         let requirements = self.override_jwt.iter().chain(&self.default_jwt);
-        size.bytes + size.count * requirements.map(|it| it.encoded_len()).sum::<usize>()
+        let of_jwt: usize = requirements.map(|it| it.encoded_len()).sum();
+        size.bytes + size.count * (of_jwt + self.policy.as_ref().map_or(0, String::len))
     }
 }
 

@@ -19,7 +19,7 @@ use lictor_rules::gateway::{HostPattern, convert};
 use super::{
     builder::{RouteBuilder, backend_bytes, host_bytes, route_bytes},
     catalog::{WILDCARD, listener_can_serve, typical_services},
-    model::{Backend, GatewayRoutes},
+    model::{Backend, BackendProtocol, GatewayRoutes},
     tls::{self, MESH_CERTIFICATE},
 };
 use crate::chain::is_http;
@@ -31,7 +31,8 @@ pub(super) fn compile(
     viewer: Option<&Caller>,
 ) -> GatewayRoutes {
     let defaults = entry.defaults.clone().unwrap_or_default();
-    let mut compiler = IngressCompiler { builder, defaults, viewer, hosts: BTreeSet::new() };
+    let mut compiler =
+        IngressCompiler { builder, defaults, viewer, hosts: BTreeSet::new(), is_closed: false };
     let mut by_port = BTreeMap::new();
     for listener in &entry.listeners {
         if let Ok(port @ 1..) = u16::try_from(listener.port) {
@@ -39,16 +40,21 @@ pub(super) fn compile(
         }
     }
     for (port, listener) in by_port {
+        let mut access_policies = Vec::new();
         let tcp_backend = if is_http(&listener.protocol) {
             compiler.add_http_services(port, listener);
-            Some(String::new())
+            (!std::mem::take(&mut compiler.is_closed)).then(String::new)
         } else {
-            listener.services.first().and_then(|service| compiler.add_tcp_backend(service))
+            listener.services.first().and_then(|service| {
+                access_policies = compiler.add_policies(listener, service);
+                compiler.add_tcp_backend(service)
+            })
         };
         let Some(tcp_backend) = tcp_backend else { continue };
         compiler.builder.routes.listeners.push(v1::GatewayListener {
             port,
             tcp_backend,
+            access_policies,
             tls: compile_tls(&entry.tls, listener),
             ..convert::listener_options(
                 listener.clients.as_ref(),
@@ -66,15 +72,34 @@ struct IngressCompiler<'a, 'b> {
     viewer: Option<&'b Caller>,
     /// The hosts of the current listener that already have a service.
     hosts: BTreeSet<String>,
+    /// Whether the current listener stays closed.
+    is_closed: bool,
 }
 
 impl IngressCompiler<'_, '_> {
+    /// Returns the IDs of the listener's and the service's policies.
+    fn add_policies(
+        &mut self,
+        listener: &IngressListener,
+        service: &IngressService,
+    ) -> Vec<String> {
+        let (builder, port) = (&mut self.builder, listener.port);
+        let shared = builder.add_policy(listener.access.as_ref(), || format!("listener/{port}"));
+        let own = builder
+            .add_policy(service.access.as_ref(), || format!("listener/{port}/{}", service.name));
+        shared.into_iter().chain(own).collect()
+    }
+
     fn add_tcp_backend(&mut self, service: &IngressService) -> Option<String> {
         if !self.builder.reserve(backend_bytes(&service.name)) {
             return None;
         }
         let limits = merge_limits(service, &self.defaults);
-        let backend = Backend { is_tcp: true, limits, ..self.builder.resolve(&service.name) };
+        let backend = Backend {
+            protocol: BackendProtocol::Tcp,
+            limits,
+            ..self.builder.resolve(&service.name)
+        };
         Some(self.builder.add_backend(backend))
     }
 
@@ -84,7 +109,7 @@ impl IngressCompiler<'_, '_> {
         for service in listener.services.iter().filter(|service| service.name != WILDCARD) {
             let backend = self.builder.resolve(&service.name);
             named.insert(backend.service.to_ascii_lowercase());
-            self.add_virtual_host(port, &service.name, service, backend);
+            self.add_virtual_host((port, listener), &service.name, service, backend);
         }
         let Some(wildcard) = listener.services.iter().find(|it| it.name == WILDCARD) else {
             return;
@@ -100,14 +125,14 @@ impl IngressCompiler<'_, '_> {
         };
         for name in typical_services(state).filter(is_covered) {
             let backend = Backend { service: name.to_owned(), ..Backend::default() };
-            self.add_virtual_host(port, name, wildcard, backend);
+            self.add_virtual_host((port, listener), name, wildcard, backend);
         }
     }
 
     /// `name` is that of `service`, or of a service that its wildcard covers.
     fn add_virtual_host(
         &mut self,
-        port: u32,
+        (port, listener): (u32, &IngressListener),
         name: &str,
         service: &IngressService,
         backend: Backend,
@@ -123,8 +148,11 @@ impl IngressCompiler<'_, '_> {
         let Some(first_host) = hosts.first() else { return };
         let id = format!("{port}/{first_host}");
         let mut route = convert::ingress_route(name, service);
+        route.access_policies = self.add_policies(listener, service);
         let of_hosts: usize = hosts.iter().map(|host| host_bytes(host)).sum();
         if !self.builder.reserve(route_bytes(&route) + backend_bytes(name) + of_hosts) {
+            // INVARIANT: the requests of a service with its own rules never reach a broader host.
+            self.is_closed |= service.access.is_some();
             return;
         }
         if let Some(split) = route.splits.first_mut() {

@@ -2,20 +2,24 @@
 
 mod backends;
 mod listener_hosts;
+mod policies;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use lictor_api::{
     mesh::v1,
     types::gateway_api::{
         ClientsRecord, ListenerProtocol, ListenerRecord, MAX_CERTIFICATE_BYTES, MAX_GATEWAY_BYTES,
-        ObjectName, PodGateway, RecordKind, RouteRecord,
+        ObjectName, PodGateway, RecordKind, RouteRecord, RouteRule,
     },
 };
 use lictor_core::state::{State, Topic, WatchSet};
 use lictor_rules::gateway::{HostMap, HostPattern};
 
-use self::listener_hosts::ListenerHosts;
+use self::{listener_hosts::ListenerHosts, policies::Protection};
 use super::model::GatewayRoutes;
 
 const SECRET_PREFIX: &str = "secret/";
@@ -65,9 +69,11 @@ pub(crate) fn compile(state: &State, topics: &mut WatchSet, gateway: &PodGateway
 }
 
 /// Returns one route for each match. `name_of` returns a backend's name in metrics, by its ID.
+/// `protect` applies a rule's policies to its actions.
 pub(crate) fn expand_rules(
     route: &RouteRecord,
     name_of: impl Fn(&str) -> Option<String>,
+    mut protect: impl FnMut(&RouteRule, &mut v1::GatewayRoute),
 ) -> Vec<v1::GatewayRoute> {
     let mut expanded = Vec::with_capacity(route.rules.len());
     for rule in &route.rules {
@@ -76,6 +82,7 @@ pub(crate) fn expand_rules(
         for split in &mut actions.splits {
             split.service = name_of(&split.backend).unwrap_or_default();
         }
+        protect(rule, &mut actions);
         let with_match = |conditions: &v1::HttpMatch| v1::GatewayRoute {
             r#match: Some(conditions.clone()),
             ..actions.clone()
@@ -104,8 +111,9 @@ struct Listener<'a> {
     record: &'a ListenerRecord,
     certificates: Vec<v1::ListenerCertificate>,
     hosts: ListenerHosts,
-    /// Those of the oldest route of a TCP listener.
-    tcp_splits: Option<Vec<v1::GatewaySplit>>,
+    protection: Protection,
+    /// The oldest route of a TCP listener.
+    tcp_route: Option<v1::GatewayRoute>,
 }
 
 impl<'a> Compiler<'a> {
@@ -124,7 +132,12 @@ impl<'a> Compiler<'a> {
             id: format!("{SECRET_PREFIX}{}/{}", secret.namespace, secret.name),
             host: record.hostname.clone(),
         }));
-        self.listeners.push(Listener { record, certificates, hosts, tcp_splits: None });
+        let protection = self.resolve_policies(&record.policies);
+        self.listeners.push(Listener { record, certificates, hosts, protection, tcp_route: None });
+    }
+
+    fn resolve_policies(&mut self, names: &[ObjectName]) -> Protection {
+        Protection::resolve(self.state, self.topics, self.gateway, names, &mut self.routes)
     }
 
     /// Returns whether the certificate is stored and fits within [`MAX_CERTIFICATE_BYTES`].
@@ -146,53 +159,69 @@ impl<'a> Compiler<'a> {
         for attachment in route.attachments.iter().filter(|it| it.gateway == self.gateway.name) {
             let is_named = |it: &Listener<'_>| it.record.name == attachment.listener;
             let Some(position) = self.listeners.iter().position(is_named) else { continue };
-            let Listener { record, certificates, tcp_splits, .. } = &self.listeners[position];
+            let Listener { record, certificates, tcp_route, .. } = &self.listeners[position];
             let record = *record;
-            if tcp_splits.is_some()
+            if tcp_route.is_some()
                 || record.protocol == ListenerProtocol::Https && certificates.is_empty()
             {
                 continue;
             }
             let rules: &Vec<_> = rules.get_or_insert_with(|| self.expand_rules(route));
             let listener = &mut self.listeners[position];
+            let mut rules = Cow::Borrowed(rules);
+            if !listener.protection.is_empty() {
+                rules.to_mut().iter_mut().for_each(|rule| listener.protection.add_to(rule));
+            }
             if record.protocol == ListenerProtocol::Tcp {
-                listener.tcp_splits = rules.first().map(|rule| rule.splits.clone());
+                listener.tcp_route = rules.first().cloned();
                 continue;
             }
             if attachment.hostnames.is_empty() {
-                listener.hosts.add(None, rules);
+                listener.hosts.add(None, &rules);
             }
             // A host belongs to the listener with the most specific hostname on its port.
             let owners = &self.owners[&record.port];
             for host in attachment.hostnames.iter().filter(|it| owners.find(it) == Some(&position))
             {
-                listener.hosts.add(Some(host), rules);
+                listener.hosts.add(Some(host), &rules);
             }
         }
     }
 
     /// Returns one route for each match, and adds the backends.
     fn expand_rules(&mut self, route: &RouteRecord) -> Vec<v1::GatewayRoute> {
+        let of_rules = route.rules.iter().map(|rule| self.resolve_policies(&rule.policies));
+        let mut of_rules = Vec::from_iter(of_rules).into_iter();
         let backends = &mut self.routes.backends;
         for reference in &route.backends {
             let resolve = || backends::resolve(self.state, self.topics, self.gateway, reference);
             backends.entry(reference.id()).or_insert_with(resolve);
         }
-        expand_rules(route, |id| Some(backends.get(id)?.service.clone()))
+        let name_of = |id: &str| Some(backends.get(id)?.service.clone());
+        expand_rules(route, name_of, |_, actions| {
+            of_rules.next().unwrap_or_default().add_to(actions)
+        })
     }
 
     fn finish(self, clients: &ClientsRecord) -> GatewayRoutes {
         let Self { listeners, mut routes, .. } = self;
         let mut ports = BTreeMap::<u16, v1::GatewayListener>::new();
-        for Listener { record, certificates, hosts, tcp_splits } in listeners {
+        for Listener { record, certificates, hosts, tcp_route, .. } in listeners {
             let empty = v1::GatewayListener { port: record.port.into(), ..clients.to_listener() };
             if record.protocol == ListenerProtocol::Tcp {
                 // Without a backend the port stays closed, because an empty backend selects HTTP.
-                let tcp_splits = tcp_splits.unwrap_or_default();
+                // So does a JWT requirement, which no connection can meet.
+                let v1::GatewayRoute { splits: tcp_splits, access_policies, .. } =
+                    tcp_route.filter(|route| route.jwt.is_empty()).unwrap_or_default();
                 if let Some(first) = tcp_splits.iter().find(|it| !it.backend.is_empty()) {
                     let tcp_backend = first.backend.clone();
-                    let message =
-                        v1::GatewayListener { tcp_backend, tcp_splits, trusted_hops: 0, ..empty };
+                    let message = v1::GatewayListener {
+                        tcp_backend,
+                        tcp_splits,
+                        access_policies,
+                        trusted_hops: 0,
+                        ..empty
+                    };
                     ports.entry(record.port).or_insert(message);
                 }
                 continue;

@@ -9,6 +9,8 @@ use lictor_api::{
 };
 use lictor_core::state::service_route::RouteKey;
 
+use super::access::AccessPolicies;
+
 /// The listeners and routes of one gateway.
 #[derive(Debug, Clone, Default)]
 pub struct GatewayRoutes {
@@ -17,6 +19,7 @@ pub struct GatewayRoutes {
     pub virtual_hosts: Vec<v1::VirtualHost>,
     /// By upstream ID.
     pub(crate) backends: BTreeMap<String, Backend>,
+    pub(crate) policies: AccessPolicies,
 }
 
 impl GatewayRoutes {
@@ -37,13 +40,22 @@ impl GatewayRoutes {
 pub(crate) struct Backend {
     /// The catalog name, or the written name if `rejection` is set.
     pub(crate) service: String,
-    pub(crate) is_tcp: bool,
+    /// `Http` defers to the protocol of the service.
+    pub(crate) protocol: BackendProtocol,
     /// A limit of zero is not set.
     pub(crate) limits: IngressDefaults,
     /// The reason why the name does not resolve.
     pub(crate) rejection: Option<String>,
-    /// If set, Kubernetes selects the endpoints, and `is_tcp` is unused.
+    /// If set, Kubernetes selects the endpoints, and `protocol` is unused.
     pub(crate) kubernetes: Option<ServiceBackend>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) enum BackendProtocol {
+    #[default]
+    Http,
+    Grpc,
+    Tcp,
 }
 
 /// One port of a Kubernetes Service.
@@ -56,13 +68,23 @@ pub(crate) struct ServiceBackend {
     pub(crate) mesh_services: Vec<String>,
 }
 
+impl From<BackendProtocol> for PortProtocol {
+    fn from(protocol: BackendProtocol) -> Self {
+        match protocol {
+            BackendProtocol::Http => Self::Http,
+            BackendProtocol::Grpc => Self::Grpc,
+            BackendProtocol::Tcp => Self::Tcp,
+        }
+    }
+}
+
 impl Backend {
     pub(super) fn is_outside_mesh(&self) -> bool {
         self.kubernetes.as_ref().is_some_and(|it| it.mesh_services.is_empty())
     }
 
     pub(super) fn id(&self) -> String {
-        let id = [self.service.as_str(), if self.is_tcp { ":tcp" } else { ":http" }].concat();
+        let id = format!("{}:{}", self.service, PortProtocol::from(self.protocol).as_str());
         if self.limits == IngressDefaults::default() {
             return id;
         }

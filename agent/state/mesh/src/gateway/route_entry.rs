@@ -75,6 +75,13 @@ impl<'a> RouteEntry<'a> {
         self.parents().filter(move |(_, parent)| parent.name.eq_ignore_ascii_case(gateway))
     }
 
+    /// Returns the names of the authorization services as they are written.
+    pub(super) fn authorizers(self) -> Vec<&'a str> {
+        let Self::Http(route) = self else { return Vec::new() };
+        let rules = route.rules.iter().flat_map(|rule| &rule.filters.access);
+        rules.flat_map(|it| &it.external_auth).map(|it| it.service.as_str()).collect()
+    }
+
     /// Returns the service names as they are written. A name can occur more than once.
     pub(super) fn services(self) -> Vec<&'a str> {
         match self {
@@ -85,6 +92,10 @@ impl<'a> RouteEntry<'a> {
             Self::Tcp(route) => route.services.iter().map(|it| it.name.as_str()).collect(),
         }
     }
+}
+
+pub(super) fn rule_policy_id(route: &HttpRoute, position: usize) -> String {
+    format!("{HTTP_ROUTE}/{}/{}", route.name, position + 1)
 }
 
 /// Converts the rules of `route`, in written order. Returns `None` if they cannot fit in a gateway.
@@ -100,7 +111,11 @@ pub(super) fn convert_rules(route: &HttpRoute) -> Option<Vec<v1::GatewayRoute>> 
                 return None;
             }
         }
-        converted.extend(http_rule(&name, rule));
+        let policy = rule.filters.access.as_ref().map(|_| rule_policy_id(route, position));
+        converted.extend(http_rule(&name, rule).into_iter().map(|mut converted| {
+            converted.access_policies.extend(policy.clone());
+            converted
+        }));
     }
     Some(converted)
 }

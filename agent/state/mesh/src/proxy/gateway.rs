@@ -37,7 +37,10 @@ use super::{
 };
 use crate::{
     central,
-    gateway::{Backend, GatewayRoutes, Guards, kubernetes, routes_from_entries},
+    gateway::{
+        Backend, GatewayRoutes, Guards, access::deny_protected_routes, kubernetes,
+        routes_from_entries,
+    },
     normalization::request_normalization,
     remote::RemoteKey,
     security::settings::restrict_trust,
@@ -179,7 +182,7 @@ fn add_routes(
         None => routes_from_entries(state, topics, registered.kind, service, options.viewer),
     };
     let guards = Guards::new(service, &routes);
-    let GatewayRoutes { mut listeners, virtual_hosts, backends } = routes;
+    let GatewayRoutes { mut listeners, mut virtual_hosts, backends, policies } = routes;
     listeners.iter_mut().for_each(|listener| listener.addresses.clone_from(&addresses));
     restrict_trust(state, &mut listeners);
     topics.add(Topic::ConfigKind(MESH.into()));
@@ -187,9 +190,13 @@ fn add_routes(
         certificates: certificates::referenced_by(state, pod_gateway.as_ref(), &listeners),
         listeners,
         jwt_providers: compile_jwt_providers(entries, topics, &virtual_hosts),
+        access_policies: policies.into_messages(),
         normalization: Some(request_normalization(entries)),
         ..v1::Gateway::default()
     };
+    if !options.supports_access_policies {
+        deny_protected_routes(&mut gateway.settings, &mut virtual_hosts);
+    }
     let used = &mut gateway.settings.certificates;
     certificates::restrict_key_files(state, service, options.key_directories, used);
     gateway.virtual_hosts = virtual_hosts;

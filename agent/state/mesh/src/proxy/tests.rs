@@ -1,5 +1,6 @@
 //! Lists the proxy tests by topic, and imports the names that they share.
 
+mod access_policies;
 mod api_gateways;
 mod attached_routes;
 mod chain_updates;

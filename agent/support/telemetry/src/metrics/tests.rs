@@ -42,7 +42,8 @@ port 20200. `side` is `inbound` for connections from the mesh, `outbound` for th
 
 `service` is the destination's catalog name. An upstream written as `db` in the qualified namespace
 `prod` has `db.prod`. A series with such a name also has the label `service_namespace`, which is the
-lowercase text after the last dot. Unqualified names and prepared queries have no such label. See
+lowercase text after the last dot. For a Kubernetes Service without sidecars, `NAME.NAMESPACE.svc`,
+it is that namespace. Unqualified names and prepared queries have no such label. See
 the [example query](../operations/monitoring.md#sidecar-metrics).
 
 The series of a service disappear 15 minutes after it has left the configuration of the proxy and

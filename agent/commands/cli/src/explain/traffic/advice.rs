@@ -149,6 +149,10 @@ fn gateway_cause<'a>(
     })
 }
 
+fn has_access_rules(facts: &ExplainFacts) -> bool {
+    facts.gateway().iter().flat_map(|it| &it.routes).any(|route| !route.access_rules.is_empty())
+}
+
 /// Returns the next step for a failure to reach a target behind gateways.
 fn gateway_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<String> {
     let target = find_target(facts, row)?;
@@ -259,6 +263,11 @@ fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, cause: Failur
         }
         Some(Class::UpstreamReset) => {
             format!("check the application log of {target}, and its Protocol in service-defaults")
+        }
+        Some(Class::ExternalFailed) if has_access_rules(facts) => {
+            "start the route's authorization service or check its log, and allow the gateway's calls \
+             to it with an intention"
+                .to_owned()
         }
         Some(Class::ExternalDenied | Class::ExternalFailed) => format!(
             "start the ext-authz service or check its log; lictor config read -kind \

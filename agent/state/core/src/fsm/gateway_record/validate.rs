@@ -11,8 +11,8 @@ use lictor_api::{
     limits::{LimitExceeded, MAX_NAME_BYTES, check_name},
     types::{
         gateway_api::{
-            GatewayRecord, MAX_GATEWAY_BYTES, MAX_RECORD_BYTES, ObjectName, Record, RecordChanges,
-            RecordKind, RecordUpdate, RouteRecord,
+            BackendReference, GatewayRecord, MAX_GATEWAY_BYTES, MAX_RECORD_BYTES, ObjectName,
+            Record, RecordChanges, RecordKind, RecordUpdate, RouteRecord,
         },
         route_memory::MAX_NAMESPACE_ROUTE_BYTES,
     },
@@ -66,7 +66,7 @@ pub fn validate(changes: &RecordChanges) -> Result<(), InvalidRecord> {
 }
 
 fn check_update(update: &RecordUpdate) -> Result<(), InvalidRecord> {
-    use RecordKind::{Gateway, GrpcRoute, HttpRoute, Secret, TcpRoute};
+    use RecordKind::{Gateway, GatewayAccessPolicy, GrpcRoute, HttpRoute, Secret, TcpRoute};
     check_not_empty("Digest", &update.digest)?;
     check_size("Digest", update.digest.len(), MAX_DIGEST_BYTES)?;
     let bytes = serde_json::to_vec(&update.record).map_or(usize::MAX, |json| json.len());
@@ -78,6 +78,10 @@ fn check_update(update: &RecordUpdate) -> Result<(), InvalidRecord> {
         }
         (Gateway, Record::Gateway(gateway)) => check_gateway(gateway),
         (HttpRoute | GrpcRoute | TcpRoute, Record::Route(route)) => check_route(route),
+        (GatewayAccessPolicy, Record::Policy(policy)) => {
+            policy.authorizer.iter().try_for_each(check_backend)
+        }
+        (GatewayAccessPolicy, _) => Err(InvalidRecord::WrongKind("Policy")),
         (Secret, _) => Err(InvalidRecord::WrongKind("Certificate")),
         (Gateway, _) => Err(InvalidRecord::WrongKind("Gateway")),
         (HttpRoute | GrpcRoute | TcpRoute, _) => Err(InvalidRecord::WrongKind("Route")),
@@ -112,10 +116,7 @@ fn check_route(route: &RouteRecord) -> Result<(), InvalidRecord> {
         check_count("Actions.splits", rule.actions.0.splits.len(), MAX_ITEMS_PER_RULE)?;
     }
     check_count("Backends", route.backends.len(), MAX_BACKENDS)?;
-    for backend in &route.backends {
-        check_object_name(["Service.Namespace", "Service.Name"], &backend.service)?;
-        check_port("backend", &backend.service.name, backend.port)?;
-    }
+    route.backends.iter().try_for_each(check_backend)?;
     check_count("Services", route.services.len(), MAX_ATTACHMENTS)?;
     for parent in &route.services {
         check_object_name(["Services.Namespace", "Services.Name"], &parent.service)?;
@@ -128,6 +129,11 @@ fn check_route(route: &RouteRecord) -> Result<(), InvalidRecord> {
     gateways.into_iter().try_for_each(|gateway| {
         check_size("the expanded route", route.bytes_on(gateway), MAX_GATEWAY_BYTES)
     })
+}
+
+fn check_backend(backend: &BackendReference) -> Result<(), InvalidRecord> {
+    check_object_name(["Service.Namespace", "Service.Name"], &backend.service)?;
+    check_port("backend", &backend.service.name, backend.port)
 }
 
 fn check_object_name(fields: [&'static str; 2], name: &ObjectName) -> Result<(), InvalidRecord> {

@@ -15,9 +15,9 @@ use lictor_api::{
 
 use super::{ConfigEntries, canonical::clear_written_form, config_entry_key};
 use crate::feature_level::{
-    ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, EDGE_OPTIONS_LEVEL, GATEWAY_OPTIONS_LEVEL,
-    INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL, QUALIFIED_NAMES_LEVEL, RATE_LIMITS_LEVEL,
-    REQUIRED_EXT_AUTHZ_LEVEL, WRITTEN_FORM_LEVEL, WRITTEN_TENANCY_LEVEL,
+    ACCESS_RULES_LEVEL, ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, EDGE_OPTIONS_LEVEL,
+    GATEWAY_OPTIONS_LEVEL, INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL, QUALIFIED_NAMES_LEVEL,
+    RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL, WRITTEN_FORM_LEVEL, WRITTEN_TENANCY_LEVEL,
 };
 
 /// Returns the lowest feature level at which servers store and apply every field of the entry.
@@ -41,6 +41,7 @@ pub(crate) fn entry_feature_level(entry: &ConfigEntry) -> u32 {
         ConfigEntry::ProxyDefaults(entry) if requires_ext_authz(&entry.envoy_extensions) => {
             REQUIRED_EXT_AUTHZ_LEVEL
         }
+        _ if !entry.access_rules().is_empty() => ACCESS_RULES_LEVEL,
         _ if has_edge_options(entry) => EDGE_OPTIONS_LEVEL,
         _ if has_gateway_options(entry) => GATEWAY_OPTIONS_LEVEL,
         _ => CONFIG_ENTRIES_LEVEL,

@@ -71,7 +71,11 @@ fn route(name: &str, host: &str, prefix: &str, service: &str) -> RecordUpdate {
         services: Vec::new(),
         created: 0,
         attachments: vec![attachment],
-        rules: vec![RouteRule { matches: Vec::from_iter(matches), actions: Encoded(actions) }],
+        rules: vec![RouteRule {
+            matches: Vec::from_iter(matches),
+            actions: Encoded(actions),
+            ..<_>::default()
+        }],
         backends: vec![backend],
     };
     update(kind, name, Record::Route(record))

@@ -1,9 +1,13 @@
 //! Builds status conditions. Types and reasons are Consul's, or else those of the Gateway API.
 
+use std::borrow::Cow;
+
 use lictor_api::types::config_entry::{
     API_GATEWAY, JwtProvider, JwtRequirement, ResourceReference, StatusCondition,
 };
-use lictor_core::state::ConfigEntries;
+use lictor_core::state::{ConfigEntries, State};
+
+use crate::{gateway::catalog::is_in_mesh, routing::has_chain};
 
 /// The reason and the message of a condition that is not healthy.
 pub(super) type Problem = (&'static str, String);
@@ -59,4 +63,22 @@ pub(super) fn find_missing_provider<'a>(
     let name = names.find(|name| entries.find::<JwtProvider>(name).is_none())?;
     let message = format!("there is no jwt-provider named {name:?}; write that entry");
     Some(("JWTProviderNotFound", message))
+}
+
+/// `resolved` is the catalog name of a service, or the reason why its name does not resolve.
+pub(super) fn find_missing_service(
+    state: &State,
+    resolved: Result<Cow<'_, str>, String>,
+) -> Option<Problem> {
+    let message = match resolved {
+        Ok(name) if is_in_mesh(state, &name) || has_chain(&state.config_entries, &name) => {
+            return None;
+        }
+        Ok(name) => format!(
+            "the service {name:?} has no instance in the mesh; check the name, or register the \
+             service with a sidecar"
+        ),
+        Err(reason) => reason,
+    };
+    Some(("BackendNotFound", message))
 }

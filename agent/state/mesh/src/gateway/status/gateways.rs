@@ -1,13 +1,21 @@
 //! The status of an API gateway and its listeners.
 
-use lictor_api::types::config_entry::{ApiGateway, StatusCondition};
+use lictor_api::{
+    ServiceName,
+    types::config_entry::{ApiGateway, StatusCondition},
+};
 use lictor_core::{
     acl::{Access, Caller},
     state::{State, WatchSet},
 };
 
-use super::condition::{Aspect, Problem, find_missing_provider, gateway_reference};
-use crate::gateway::api_listeners::{Listener, ListenerProblem, Listeners};
+use super::condition::{
+    Aspect, Problem, find_missing_provider, find_missing_service, gateway_reference,
+};
+use crate::{
+    gateway::api_listeners::{Listener, ListenerProblem, Listeners},
+    upstream_name,
+};
 
 pub(super) fn conditions(
     state: &State,
@@ -33,6 +41,14 @@ pub(super) fn conditions(
             let requirements = policies.filter_map(|policy| policy.jwt.as_ref());
             let problem = listener.certificate_problem.map(|it| ("InvalidCertificateRef", it));
             let problem = problem.or_else(|| find_missing_provider(entries, requirements));
+            let problem = problem.or_else(|| {
+                let written = &entry.access.as_ref()?.external_auth.as_ref()?.service;
+                let topics = &mut WatchSet::default();
+                let resolved = upstream_name::resolve(state, topics, &gateway.name, written);
+                let name = ServiceName::from(resolved.as_deref().unwrap_or(written));
+                let is_readable = viewer.is_none_or(|it| it.may(&Access::read_service(&name)));
+                find_missing_service(state, resolved).filter(|_| is_readable)
+            });
             conditions.push(Aspect::ResolvedRefs.condition(problem, resource));
         }
     }

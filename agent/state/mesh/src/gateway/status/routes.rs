@@ -14,16 +14,16 @@ use lictor_core::{
 };
 use lictor_rules::gateway::{HostPattern, check_route};
 
-use super::condition::{Aspect, Problem, find_missing_provider, gateway_reference};
+use super::condition::{
+    Aspect, Problem, find_missing_provider, find_missing_service, gateway_reference,
+};
 use crate::{
     gateway::{
         api_routes::{self, Rejections},
         builder::RouteBuilder,
-        catalog::is_in_mesh,
         guards::{Guards, RefusedTargets},
         route_entry::{RouteEntry, convert_rules},
     },
-    routing::has_chain,
     upstream_name,
 };
 
@@ -105,26 +105,16 @@ impl<'a> RouteStatuses<'a> {
             gateways.insert("", "");
         }
         let (mut topics, mut is_partial) = (WatchSet::default(), false);
-        for written in BTreeSet::from_iter(route.services()) {
+        for written in BTreeSet::from_iter([route.services(), route.authorizers()].concat()) {
             for gateway in gateways.values() {
                 let resolved = upstream_name::resolve(state, &mut topics, gateway, written);
                 if !self.may_read(resolved.as_deref().unwrap_or(written)) {
                     is_partial = true;
                     continue;
                 }
-                let message = match resolved {
-                    Ok(name)
-                        if is_in_mesh(state, &name) || has_chain(&state.config_entries, &name) =>
-                    {
-                        continue;
-                    }
-                    Ok(name) => format!(
-                        "the service {name:?} has no instance in the mesh; check the name, or \
-                         register the service with a sidecar"
-                    ),
-                    Err(reason) => reason,
-                };
-                return condition(Some(("BackendNotFound", message)));
+                if let Some(problem) = find_missing_service(state, resolved) {
+                    return condition(Some(problem));
+                }
             }
         }
         let problem = match route {

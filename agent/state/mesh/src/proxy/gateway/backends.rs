@@ -40,12 +40,11 @@ pub(in crate::proxy) fn compile(
     let connect_timeout = connect_timeout.filter(|timeout| *timeout > Duration::ZERO);
     let refused = guards.refused_targets(state, topics);
     let mut compiled = Upstreams::new();
-    for (id, Backend { service, is_tcp, limits, rejection, kubernetes }) in backends {
+    for (id, Backend { service, protocol, limits, rejection, kubernetes }) in backends {
         let mut settings = UpstreamSettings::read(service, None, defaults);
         settings.connect_timeout = connect_timeout.or(settings.connect_timeout);
         override_limits(&mut settings.limits, limits);
-        let wanted = if *is_tcp { PortProtocol::Tcp } else { PortProtocol::Http };
-        let wanted = kubernetes.as_ref().map_or(wanted, |backend| backend.protocol);
+        let wanted = kubernetes.as_ref().map_or((*protocol).into(), |backend| backend.protocol);
         let protocol = protocol_override(entries, service, &settings, wanted);
         let options = ChainOptions { protocol, ..view.chain_options(&settings) };
         let refused = refused.get(&service.to_ascii_lowercase());

@@ -88,7 +88,7 @@ fn route_record(namespace: &str, parent: &ObjectName, weights: &[(&str, u32)]) -
         (format!("{}.{namespace}/1", parent.name), weights.iter().map(split).collect());
     let actions = Encoded(v1::GatewayRoute { name, splits, ..<_>::default() });
     RouteRecord {
-        rules: vec![RouteRule { matches: vec![Encoded::default()], actions }],
+        rules: vec![RouteRule { matches: vec![Encoded::default()], actions, ..<_>::default() }],
         backends: weights.iter().map(|(name, _)| backend(name)).collect(),
         services: vec![ServiceParent { service: parent.clone(), port: 80 }],
         ..RouteRecord::default()
@@ -251,6 +251,19 @@ fn open_routes_above_a_limit_reach_only_their_own_namespace() {
         register(&mut state, "n1", caller_in(namespace), CheckStatus::Passing);
         assert_eq!(explain(&state, "web", "new.shop").attached.unwrap().exceeded_limit, expected);
     }
+}
+
+#[test]
+fn new_open_route_displaces_no_other_service() {
+    let services =
+        [("first", 1), ("second", 2)].map(|(name, at)| large_open_service("shop", name, 40, at));
+    let mut state = state_with(services.into_iter().flatten());
+    let [large_backend, _] = large_open_service("shop", "large", 40, 0);
+    let mut added = route_record("shop", &object("shop", "first"), &[("large", 1)]);
+    added.created = 3;
+    apply(&mut state, large_backend);
+    apply(&mut state, record_command(route_key("shop", "added"), added));
+    assert_eq!(routed_services(&state, "team"), ["shop/second"]);
 }
 
 #[test]

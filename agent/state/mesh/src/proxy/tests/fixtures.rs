@@ -28,6 +28,7 @@ pub(super) const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_sni: true,
     supports_address_guard: true,
     supports_attached_routes: true,
+    supports_access_policies: true,
     key_directories: &[],
     node: None,
     viewer: None,

@@ -7,8 +7,8 @@ use lictor_api::{
         gateway_api::{
             Attachment, BackendReference, CertificateRecord, Encoded, GatewayRecord,
             ListenerProtocol::{self, Http, Https, Tcp},
-            ListenerRecord, ObjectName, Record, RecordChanges, RecordKey, RecordKind, RecordUpdate,
-            RouteRecord, RouteRule,
+            ListenerRecord, ObjectName, PolicyRecord, Record, RecordChanges, RecordKey, RecordKind,
+            RecordUpdate, RouteRecord, RouteRule,
         },
         kubernetes::{PortProtocol, ServiceRoute, SliceEndpoint},
     },
@@ -50,6 +50,7 @@ fn state_with_listeners(listeners: &[(ListenerProtocol, u16, &str)]) -> State {
         protocol,
         hostname: hostname.to_owned(),
         certificates: (protocol == Https).then(|| in_shop("tls")).into_iter().collect(),
+        policies: Vec::new(),
     };
     let record =
         GatewayRecord { listeners: listeners.iter().map(listener).collect(), ..<_>::default() };
@@ -80,7 +81,11 @@ fn route(name: &str, listener: &str, hostnames: &[&str], prefix: &str) -> RouteR
             listener: listener.to_owned(),
             hostnames: hostnames.iter().map(|it| (*it).to_owned()).collect(),
         }],
-        rules: vec![RouteRule { matches: Vec::from_iter(conditions), actions: Encoded(actions) }],
+        rules: vec![RouteRule {
+            matches: Vec::from_iter(conditions),
+            actions: Encoded(actions),
+            ..<_>::default()
+        }],
         backends: vec![backend],
         services: Vec::new(),
     }
@@ -276,5 +281,36 @@ fn endpoint_change_wakes_the_backends_but_not_the_routes() {
         let changed = apply_command_and_list_changed_topics(&mut state.clone(), command.clone());
         assert_eq!(routes.iter().any(|it| changed.contains(it)), wakes_routes, "{changed:?}");
         assert_wakes(&mut state, &edge(), command);
+    }
+}
+
+#[test]
+fn route_is_denied_until_its_policy_is_stored() {
+    let mut state = state_with_listeners(&[(Http, 80, ""), (Tcp, 5432, "")]);
+    for mut record in [route("http", "80", &[], "/"), route("tcp", "5432", &[], "")] {
+        record.rules[0].policies = vec![in_shop("guard")];
+        apply(&mut state, route_command(record));
+    }
+    let describe = |state: &State| {
+        let response = snapshot(state, &edge(), None);
+        let route = &response.virtual_hosts[0].routes[0];
+        assert_eq!(route.access_policies, ["shop/guard"]);
+        let of_ports =
+            Vec::from_iter(listeners(&response).iter().map(|it| it.access_policies.len()));
+        let policy = &response.gateway.as_ref().unwrap().access_policies[0];
+        (policy.problem.is_empty(), route.jwt.len(), of_ports)
+    };
+    assert_eq!(describe(&state), (false, 0, vec![0, 1]));
+    // No TCP connection can meet a JWT requirement, so its port closes.
+    for (jwt, expected) in
+        [(None, (true, 0, vec![0, 1])), (Some(<_>::default()), (true, 1, vec![0]))]
+    {
+        let record = Record::Policy(Box::new(PolicyRecord { jwt, ..<_>::default() }));
+        assert_wakes(
+            &mut state,
+            &edge(),
+            store_command(RecordKind::GatewayAccessPolicy, "guard", record),
+        );
+        assert_eq!(describe(&state), expected);
     }
 }

@@ -37,6 +37,7 @@ const OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_sni: true,
     supports_address_guard: true,
     supports_attached_routes: true,
+    supports_access_policies: true,
     key_directories: &[],
     node: None,
     viewer: None,
