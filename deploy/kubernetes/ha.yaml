@@ -360,6 +360,286 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: lictor
     app.kubernetes.io/version: 0.5.0
+    gateway.networking.k8s.io/policy: Direct
+    helm.sh/chart: lictor-0.5.0
+  name: gatewayaccesspolicies.lictor.dev
+spec:
+  group: lictor.dev
+  names:
+    kind: GatewayAccessPolicy
+    listKind: GatewayAccessPolicyList
+    plural: gatewayaccesspolicies
+    singular: gatewayaccesspolicy
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Accepted")].status
+      name: Accepted
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="ResolvedRefs")].status
+      name: ResolvedRefs
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: Rules that the clients of Gateways or routes must all pass. Several
+          policies add up.
+        properties:
+          spec:
+            description: Rules that the clients of Gateways or routes must all pass.
+              Several policies add up.
+            properties:
+              allowedNetworks:
+                description: Addresses or networks, such as `10.0.0.0/8`. Other clients
+                  are denied.
+                items:
+                  maxLength: 4096
+                  type: string
+                maxItems: 16384
+                minItems: 1
+                type: array
+              deniedNetworks:
+                description: Addresses or networks whose clients are denied, even
+                  if they are also allowed.
+                items:
+                  maxLength: 4096
+                  type: string
+                maxItems: 16384
+                type: array
+              externalAuth:
+                description: A Service that decides each request.
+                properties:
+                  backendRef:
+                    description: The Service. One in another namespace needs a ReferenceGrant.
+                    properties:
+                      name:
+                        description: Name of the Service.
+                        maxLength: 4096
+                        type: string
+                      namespace:
+                        description: Namespace of the Service. The default is that
+                          of the policy.
+                        maxLength: 4096
+                        type: string
+                      port:
+                        description: Port of the Service.
+                        maximum: 65535
+                        minimum: 0
+                        type: integer
+                    required:
+                    - name
+                    - port
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  forwardBody:
+                    description: Sends the start of the request's body.
+                    properties:
+                      maxSize:
+                        description: Number of bytes from the start of the body.
+                        maximum: 1048576
+                        minimum: 0
+                        type: integer
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  grpc:
+                    description: Settings for the protocol `GRPC`.
+                    properties:
+                      allowedHeaders:
+                        description: Request headers that the service receives. The
+                          default is all.
+                        items:
+                          maxLength: 4096
+                          type: string
+                        maxItems: 64
+                        type: array
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  http:
+                    description: Settings for the protocol `HTTP`.
+                    properties:
+                      allowedHeaders:
+                        description: Request headers that the service receives besides
+                          `Host` and `Authorization`.
+                        items:
+                          maxLength: 4096
+                          type: string
+                        maxItems: 64
+                        type: array
+                      allowedResponseHeaders:
+                        description: Headers of the service's response that the backend
+                          receives. The default is all.
+                        items:
+                          maxLength: 4096
+                          type: string
+                        maxItems: 64
+                        type: array
+                      path:
+                        description: Text that precedes the request's path, such as
+                          `/check`.
+                        maxLength: 4096
+                        type: string
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  protocol:
+                    description: '`GRPC` is Envoy''s authorization API.'
+                    enum:
+                    - HTTP
+                    - GRPC
+                    type: string
+                  timeout:
+                    description: Timeout for the decision, up to `1m`. The default
+                      is `5s`.
+                    maxLength: 32
+                    pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                    type: string
+                required:
+                - protocol
+                - backendRef
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              jwt:
+                description: Requires a valid JSON Web Token.
+                properties:
+                  providers:
+                    description: A token from any of these providers is accepted.
+                    items:
+                      description: An accepted issuer of tokens.
+                      properties:
+                        name:
+                          description: Name of a JWTProvider.
+                          maxLength: 4096
+                          type: string
+                        verifyClaims:
+                          description: Claims that the token must all have.
+                          items:
+                            description: A required claim.
+                            properties:
+                              path:
+                                description: The keys that lead to the claim.
+                                items:
+                                  maxLength: 4096
+                                  type: string
+                                maxItems: 64
+                                type: array
+                              value:
+                                description: Value of the claim.
+                                maxLength: 4096
+                                type: string
+                            required:
+                            - path
+                            - value
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          maxItems: 64
+                          type: array
+                      required:
+                      - name
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 64
+                    minItems: 1
+                    type: array
+                required:
+                - providers
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              maxBodyBytes:
+                description: Maximum size of a request's body.
+                maximum: 9007199254740992
+                minimum: 1
+                type: integer
+              rateLimit:
+                description: Limits the requests of each client on each pod of the
+                  gateway.
+                properties:
+                  burst:
+                    description: Number of requests that a client may send at once.
+                      The default is `requests`.
+                    maximum: 1000000000
+                    minimum: 1
+                    type: integer
+                  per:
+                    description: Length of the period, up to `24h`. The default is
+                      `1s`.
+                    maxLength: 32
+                    pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                    type: string
+                  requests:
+                    description: Number of requests in each period.
+                    maximum: 1000000000
+                    minimum: 1
+                    type: integer
+                required:
+                - requests
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              targetRefs:
+                description: The protected objects in the policy's namespace.
+                items:
+                  description: A Gateway or a route, or one section of it.
+                  properties:
+                    group:
+                      description: API group of the object.
+                      enum:
+                      - gateway.networking.k8s.io
+                      type: string
+                    kind:
+                      description: Kind of the object.
+                      enum:
+                      - Gateway
+                      - HTTPRoute
+                      - GRPCRoute
+                      - TCPRoute
+                      type: string
+                    name:
+                      description: Name of the object.
+                      maxLength: 253
+                      type: string
+                    sectionName:
+                      description: Name of a Gateway's listener or of a route's rule.
+                        The default is all of them.
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                  required:
+                  - kind
+                  - name
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                maxItems: 64
+                minItems: 1
+                type: array
+            required:
+            - targetRefs
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+          status:
+            description: The conditions Accepted and ResolvedRefs.
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+        required:
+        - spec
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+# Source: lictor/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    app.kubernetes.io/component: crd
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/version: 0.5.0
     helm.sh/chart: lictor-0.5.0
   name: ingressgateways.consul.hashicorp.com
 spec:
@@ -448,6 +728,107 @@ spec:
                 items:
                   description: One port of the gateway.
                   properties:
+                    access:
+                      description: Rules for the clients of all services of the listener.
+                      properties:
+                        allowedNetworks:
+                          description: Addresses or networks, such as `10.0.0.0/8`.
+                            Other clients are denied.
+                          items:
+                            maxLength: 4096
+                            type: string
+                          maxItems: 16384
+                          minItems: 1
+                          type: array
+                        deniedNetworks:
+                          description: Addresses or networks whose clients are denied,
+                            even if they are also allowed.
+                          items:
+                            maxLength: 4096
+                            type: string
+                          maxItems: 16384
+                          type: array
+                        externalAuth:
+                          description: A mesh service that decides each request.
+                          properties:
+                            allowedHeaders:
+                              description: Request headers for the service. HTTP also
+                                gets `Authorization`, and gRPC gets all by default.
+                              items:
+                                maxLength: 4096
+                                type: string
+                              maxItems: 64
+                              type: array
+                            allowedResponseHeaders:
+                              description: Headers of the service's response that
+                                the backend receives.
+                              items:
+                                maxLength: 4096
+                                type: string
+                              maxItems: 64
+                              type: array
+                            forwardBodyBytes:
+                              description: Number of bytes from the start of the body
+                                that the service receives.
+                              minimum: 0
+                              type: integer
+                            path:
+                              description: Text that precedes the request's path,
+                                such as `/check`.
+                              maxLength: 4096
+                              type: string
+                            protocol:
+                              description: '`http` (the default), or `grpc` for Envoy''s
+                                authorization API.'
+                              maxLength: 4096
+                              type: string
+                            service:
+                              description: Name of the service in the catalog, such
+                                as `sso` or `sso.NAMESPACE`.
+                              maxLength: 4096
+                              type: string
+                            timeout:
+                              description: Timeout for the decision, up to `1m`. The
+                                default is `5s`.
+                              maxLength: 32
+                              pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                              type: string
+                          required:
+                          - service
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        maxBodyBytes:
+                          description: Maximum size of a request's body.
+                          maximum: 9007199254740992
+                          minimum: 1
+                          type: integer
+                        rateLimit:
+                          description: Limits the requests of each client on each
+                            pod of the gateway.
+                          properties:
+                            burst:
+                              description: Number of requests that a client may send
+                                at once. The default is `requests`.
+                              maximum: 1000000000
+                              minimum: 1
+                              type: integer
+                            per:
+                              description: Length of the period, up to `24h`. The
+                                default is `1s`.
+                              maxLength: 32
+                              pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                              type: string
+                            requests:
+                              description: Number of requests in each period.
+                              maximum: 1000000000
+                              minimum: 1
+                              type: integer
+                          required:
+                          - requests
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
                     clients:
                       description: How the listener learns the address of its clients,
                         and how it limits them.
@@ -519,6 +900,109 @@ spec:
                       items:
                         description: A service behind a listener.
                         properties:
+                          access:
+                            description: Rules for the service's clients, in addition
+                              to those of the listener.
+                            properties:
+                              allowedNetworks:
+                                description: Addresses or networks, such as `10.0.0.0/8`.
+                                  Other clients are denied.
+                                items:
+                                  maxLength: 4096
+                                  type: string
+                                maxItems: 16384
+                                minItems: 1
+                                type: array
+                              deniedNetworks:
+                                description: Addresses or networks whose clients are
+                                  denied, even if they are also allowed.
+                                items:
+                                  maxLength: 4096
+                                  type: string
+                                maxItems: 16384
+                                type: array
+                              externalAuth:
+                                description: A mesh service that decides each request.
+                                properties:
+                                  allowedHeaders:
+                                    description: Request headers for the service.
+                                      HTTP also gets `Authorization`, and gRPC gets
+                                      all by default.
+                                    items:
+                                      maxLength: 4096
+                                      type: string
+                                    maxItems: 64
+                                    type: array
+                                  allowedResponseHeaders:
+                                    description: Headers of the service's response
+                                      that the backend receives.
+                                    items:
+                                      maxLength: 4096
+                                      type: string
+                                    maxItems: 64
+                                    type: array
+                                  forwardBodyBytes:
+                                    description: Number of bytes from the start of
+                                      the body that the service receives.
+                                    minimum: 0
+                                    type: integer
+                                  path:
+                                    description: Text that precedes the request's
+                                      path, such as `/check`.
+                                    maxLength: 4096
+                                    type: string
+                                  protocol:
+                                    description: '`http` (the default), or `grpc`
+                                      for Envoy''s authorization API.'
+                                    maxLength: 4096
+                                    type: string
+                                  service:
+                                    description: Name of the service in the catalog,
+                                      such as `sso` or `sso.NAMESPACE`.
+                                    maxLength: 4096
+                                    type: string
+                                  timeout:
+                                    description: Timeout for the decision, up to `1m`.
+                                      The default is `5s`.
+                                    maxLength: 32
+                                    pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                                    type: string
+                                required:
+                                - service
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                              maxBodyBytes:
+                                description: Maximum size of a request's body.
+                                maximum: 9007199254740992
+                                minimum: 1
+                                type: integer
+                              rateLimit:
+                                description: Limits the requests of each client on
+                                  each pod of the gateway.
+                                properties:
+                                  burst:
+                                    description: Number of requests that a client
+                                      may send at once. The default is `requests`.
+                                    maximum: 1000000000
+                                    minimum: 1
+                                    type: integer
+                                  per:
+                                    description: Length of the period, up to `24h`.
+                                      The default is `1s`.
+                                    maxLength: 32
+                                    pattern: ^(0|([0-9]+(\.[0-9]+)?(ns|us|ms|s|m|h))+)$
+                                    type: string
+                                  requests:
+                                    description: Number of requests in each period.
+                                    maximum: 1000000000
+                                    minimum: 1
+                                    type: integer
+                                required:
+                                - requests
+                                type: object
+                                x-kubernetes-preserve-unknown-fields: true
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
                           cors:
                             description: Cross-origin resource sharing.
                             properties:

@@ -104,6 +104,7 @@ fn api_gateway_applies_access_rules() {
             access_rules::large_bodies_are_rejected,
             access_rules::large_http2_body_is_rejected,
             access_rules::tcp_listener_applies_networks_and_rate,
+            access_rules::denials_are_no_failed_calls,
             access_rules::invalid_rules_are_rejected,
             external_auth::http_service_decides_each_request,
             external_auth::grpc_service_decides_each_request,

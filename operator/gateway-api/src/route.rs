@@ -3,6 +3,7 @@
 
 mod access_rules;
 mod actions;
+mod backend;
 mod filters;
 mod matches;
 mod optional;
@@ -15,7 +16,8 @@ use lictor_api::types::gateway_api::{RecordKey, RecordKind};
 
 pub(super) use self::{
     access_rules::AccessRules,
-    rule::{Backend, ERROR_STATUS, Rule, disable},
+    backend::Backend,
+    rule::{ERROR_STATUS, Rule, disable},
 };
 use self::{matches::Match, optional::remove_optional_fields};
 use crate::{

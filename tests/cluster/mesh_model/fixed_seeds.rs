@@ -11,7 +11,7 @@ use super::{
 };
 
 /// An odd seed runs under the strict profile.
-pub(super) const FIXED_SEEDS: [u64; 2] = [184_736, 53_571];
+pub(super) const FIXED_SEEDS: [u64; 2] = [226_802, 70_141];
 pub(super) const OPERATIONS_PER_SEED: usize = 16;
 
 const TCP_APPLICATION: Part = Part::Application(Instance(Service::Db, Dc::Dc1, 1));

@@ -206,11 +206,8 @@ impl Operation {
             }
             SetExposed(Service::Db, _) if model.is_certificate_expired => return None,
             SetExposed(it, is_exposed) => include(&mut model.config.unexposed, it, !is_exposed),
-            SetEdgeRules(it, rules)
-                if is_http(it) || rules != Some(EdgeRules::ExcludeFromAdmin) =>
-            {
-                set(&mut model.config.edge_rules, it, rules);
-            }
+            SetEdgeRules(it, Some(EdgeRules::ExcludeFromAdmin)) if !is_http(it) => return None,
+            SetEdgeRules(it, rules) => set(&mut model.config.edge_rules, it, rules),
             SetLegacyLinked(is_linked) => model.config.is_legacy_linked = is_linked,
             SetMode(mode) => model.config.mode = mode,
             TakePort(it) if model.taken_port.is_none() => model.taken_port = Some(it),

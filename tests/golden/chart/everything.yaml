@@ -866,6 +866,9 @@ rules:
   - {apiGroups: [apps], resources: [deployments], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [""], resources: [services, serviceaccounts], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list, watch, create, patch, delete]}
+  # Read access policies and update their status.
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [list, watch]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies/status], verbs: [patch]}
 ---
 # Source: lictor/templates/server-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

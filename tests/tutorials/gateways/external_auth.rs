@@ -80,7 +80,8 @@ pub(super) fn http_service_decides_each_request(edge: &mut Edge) {
     edge.mesh.write_entry("service-intentions", "login", sources);
     client.wait_for_outcome("GET /private", FAILED);
     assert_eq!(client.outcome("GET /private", &["cookie: user=ada"]), FAILED);
-    edge.mesh.expect_output(&format!("explain {GATEWAY} login"), 1, &["intention"]);
+    let advice = ["service login get 503", "lictor intention create edge login"];
+    edge.mesh.expect_output(&format!("explain {GATEWAY} blue -path /private"), 1, &advice);
 }
 
 fn protobuf_field(number: u8, value: &[u8]) -> Vec<u8> {
@@ -139,6 +140,13 @@ pub(super) fn unusable_service_denies_only_its_route(edge: &mut Edge) {
     assert!(edge.blue.take_requests().is_empty());
     edge.mesh.expect_output("config read -kind http-route -name missing", 0, &["BackendNotFound"]);
     edge.mesh.expect_output("doctor", 1, &["http-route missing has the status"]);
+    let cause = "missing get 503, because it has no healthy instance";
+    let port = client.port;
+    edge.mesh.expect_output(
+        &format!("explain {GATEWAY} blue -path /private -header host:a:{port}"),
+        1,
+        &[cause],
+    );
 
     let _service = edge.mesh.start_instance("missing", "missing");
     client.wait_for_outcome("GET /private", "blue");

@@ -120,6 +120,9 @@ pub struct GatewayRoute {
     /// Each rule of the route's access policies in words, with its effect.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub access_rules: Vec<String>,
+    /// The authorization services of those policies.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub authorizers: Vec<String>,
     /// If not 0, requests get a redirect with this status.
     pub redirect_status: u32,
     /// The `x-lictor-reason` if the gateway refuses every request of the route.
@@ -179,6 +182,18 @@ pub struct GatewayExplanation {
     pub forwarded_path: String,
     /// The problems of the gateway, and of its routes that name the backend or take the request.
     pub problems: Vec<StatusProblem>,
+    /// The authorization services of `routes` that the gateway cannot call.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unusable_authorizers: Vec<UnusableAuthorizer>,
+}
+
+/// An authorization service whose routes respond with status 503.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct UnusableAuthorizer {
+    pub service: String,
+    /// Whether intentions deny the gateway's calls. Otherwise it has no healthy instance.
+    pub is_denied: bool,
 }
 
 impl GatewayRoute {

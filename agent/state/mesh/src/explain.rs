@@ -3,6 +3,7 @@
 //! The explanation evaluates the same compiled routes and permissions that sidecars receive.
 
 mod attached;
+mod authorizers;
 mod caller_mode;
 mod conditions;
 mod decision;
@@ -189,8 +190,10 @@ fn explain_gateway_routes(
         has_host: query.has_host,
         normalization: request_normalization(&state.config_entries),
     });
-    let stage = explain_gateway(view, query.destination, request.as_ref())
+    let mut stage = explain_gateway(view, query.destination, request.as_ref())
         .map_err(|error| InvalidEntry::Rule(error.0))?;
+    stage.explanation.unusable_authorizers =
+        authorizers::find_unusable(query, view, &stage.explanation.routes);
     let forwarded = RouteQuery { request: stage.forwarded.as_ref().or(query.request), ..query };
     let mut explanation = if stage.explanation.is_outside_mesh {
         let sees_all_nodes = query.viewer.is_none_or(|viewer| viewer.may_read_all(Resource::Node));

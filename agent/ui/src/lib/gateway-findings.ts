@@ -82,7 +82,13 @@ function listenerFindings(gateway: GatewayExplanation, call: Call) {
     return [finding('broken', 'listener', `no listener of ${source} has a route to ${destination}`, mend)];
   }
   const rewrite = ForwardedPath ? [finding('ok', 'rewrite', `${source} forwards the request as ${ForwardedPath}`)] : [];
-  return [...Routes.map((route) => routeFinding(route, call)), ...rewrite];
+  const authorizers = (gateway.UnusableAuthorizers ?? []).map(({ Service, IsDenied }) => {
+    const [cause, mend] = IsDenied
+      ? ['intentions deny the calls to it', `create an intention from ${source} to ${Service}`]
+      : ['it has no healthy instance', `start ${Service} with a sidecar, or correct its name`];
+    return finding('broken', 'access', `requests that need the authorization service ${Service} get 503, because ${cause}`, mend);
+  });
+  return [...Routes.map((route) => routeFinding(route, call)), ...authorizers, ...rewrite];
 }
 
 function routeFinding(route: GatewayRoute, { destination }: Call) {

@@ -51,6 +51,7 @@ export type GatewayExplanation = Pick<GatewaySummary, 'Kind' | 'HasEntry' | 'Kub
   IsOutsideMesh?: boolean;
   Rejection: string;
   ForwardedPath: string;
+  UnusableAuthorizers?: { Service: string; IsDenied: boolean }[];
   Problems: StatusProblem[];
 };
 

@@ -1,8 +1,8 @@
-//! The spec of a GatewayAccessPolicy, and of the `ExternalAuth` filter of a route.
+//! The spec of a GatewayAccessPolicy.
 
 use serde::{Deserialize, Serialize};
 
-use super::{fields::Fields, route::BackendSpec};
+use super::{fields::Fields, route::ExternalAuthSpec};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -63,38 +63,6 @@ pub struct JwtProviderSpec {
 pub struct JwtClaimSpec {
     pub path: Vec<String>,
     pub value: String,
-    #[serde(flatten)]
-    pub unknown: Fields,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ExternalAuthSpec {
-    pub protocol: String,
-    pub backend_ref: BackendSpec,
-    pub http: Option<AuthProtocolSpec>,
-    pub grpc: Option<AuthProtocolSpec>,
-    pub forward_body: ForwardBodySpec,
-    /// Only a policy has this field.
-    pub timeout: Option<String>,
-    #[serde(flatten)]
-    pub unknown: Fields,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct AuthProtocolSpec {
-    pub path: String,
-    pub allowed_headers: Vec<String>,
-    pub allowed_response_headers: Vec<String>,
-    #[serde(flatten)]
-    pub unknown: Fields,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ForwardBodySpec {
-    pub max_size: i64,
     #[serde(flatten)]
     pub unknown: Fields,
 }

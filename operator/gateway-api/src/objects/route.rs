@@ -2,10 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    access_policy::ExternalAuthSpec,
-    fields::{Fields, ParentReference},
-};
+use super::fields::{Fields, ParentReference};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -188,6 +185,38 @@ pub struct Retry {
     pub codes: Vec<i64>,
     pub attempts: Option<i64>,
     pub backoff: Option<String>,
+    #[serde(flatten)]
+    pub unknown: Fields,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ExternalAuthSpec {
+    pub protocol: String,
+    pub backend_ref: BackendSpec,
+    pub http: Option<AuthProtocolSpec>,
+    pub grpc: Option<AuthProtocolSpec>,
+    pub forward_body: ForwardBodySpec,
+    /// Only a policy has this field.
+    pub timeout: Option<String>,
+    #[serde(flatten)]
+    pub unknown: Fields,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AuthProtocolSpec {
+    pub path: String,
+    pub allowed_headers: Vec<String>,
+    pub allowed_response_headers: Vec<String>,
+    #[serde(flatten)]
+    pub unknown: Fields,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ForwardBodySpec {
+    pub max_size: i64,
     #[serde(flatten)]
     pub unknown: Fields,
 }

@@ -12,8 +12,8 @@ use lictor_rules::gateway::{ALL_HEADERS, access_policy};
 use lictor_validation::quote;
 
 use super::{
+    backend::{Backend, backend},
     filters::saturate,
-    rule::{Backend, backend},
 };
 use crate::{
     objects::{AccessPolicySpec, ExternalAuthSpec, JwtSpec, RateLimitSpec},

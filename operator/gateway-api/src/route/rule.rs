@@ -2,17 +2,17 @@
 
 use lictor_api::{
     mesh::v1::{self, text_match::Comparison},
-    types::gateway_api::{Encoded, ObjectName, RecordKey, RecordKind, RouteRule},
+    types::gateway_api::{Encoded, RecordKey, RecordKind, RouteRule},
 };
 use lictor_rules::gateway::check_usable_route;
-use lictor_validation::quote;
 
-use super::{access_rules::AccessRules, actions::convert_actions, matches::Match};
-use crate::{
-    names::{object_name, route_label},
-    objects::{BackendSpec, RuleSpec},
-    problem::Problem,
+use super::{
+    access_rules::AccessRules,
+    actions::convert_actions,
+    backend::{Backend, backend},
+    matches::Match,
 };
+use crate::{names::route_label, objects::RuleSpec, problem::Problem};
 
 /// The status for an invalid rule or backend.
 pub(crate) const ERROR_STATUS: u32 = 500;
@@ -42,13 +42,6 @@ pub(crate) struct Rule {
     pub(crate) name: String,
     /// The `ExternalAuth` filter. It is an error if any part of the rule is invalid.
     pub(crate) access_filter: Option<Box<Result<AccessRules, Problem>>>,
-}
-
-/// A reference to a port of a Service.
-#[derive(Debug, PartialEq)]
-pub(crate) struct Backend {
-    pub(crate) service: ObjectName,
-    pub(crate) port: u16,
 }
 
 impl Rule {
@@ -206,20 +199,4 @@ fn check_with_proxy(route: &v1::GatewayRoute) -> Result<(), Problem> {
         });
         Problem::unsupported(rephrased.unwrap_or(error.0))
     })
-}
-
-pub(super) fn backend(route_namespace: &str, spec: &BackendSpec) -> Result<Backend, Problem> {
-    let kind = spec.kind.as_deref().unwrap_or("Service");
-    if !spec.group.is_empty() || kind != "Service" {
-        let (name, kind, group) = (quote(&spec.name), quote(kind), quote(&spec.group));
-        let message =
-            format!("the backend {name} has the kind {kind} in the group {group}: use a Service");
-        return Err(Problem::new("InvalidKind", message));
-    }
-    let port = spec.port.and_then(|port| u16::try_from(port).ok()).ok_or_else(|| {
-        let message = format!("the backend {} has no valid port: set one", quote(&spec.name));
-        Problem::new("BackendNotFound", message)
-    })?;
-    let namespace = spec.namespace.as_deref().unwrap_or(route_namespace);
-    Ok(Backend { service: object_name(namespace, &spec.name), port })
 }

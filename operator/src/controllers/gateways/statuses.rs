@@ -1,5 +1,5 @@
-//! Writes the statuses of classes, Gateways, policies and routes. This runs apart from the records, so that a
-//! thousand statuses do not delay a change of the traffic.
+//! Writes the statuses of classes, Gateways, policies and routes. This runs apart from the records,
+//! so that a thousand statuses do not delay a change of the traffic.
 //!
 //! INVARIANT: each write requires the resource version that its status was computed from, so it
 //! never loses the entries of another controller.

@@ -314,7 +314,8 @@ impl Drop for RequestRecord {
             Some(route) => route.record(sample),
             None => RouteMetrics::new(side, service, NO_ROUTE, NO_ROUTE).record(sample),
         }
-        if self.is_call {
+        // A body without a length exceeds a gateway's limit only after the call has begun.
+        if self.is_call && outcome.cause != FailureCause::BodyTooLarge {
             self.count_call(sample, failure, now);
         }
         let address = match side {

@@ -7,6 +7,7 @@ use lictor_api::types::{
     explain::BAD_REQUEST_REASON,
     gateway::{
         GatewayExplanation, GatewayRoute, GatewaySplit, INVALID_ROUTE_REASON, NO_ROUTE_REASON,
+        UnusableAuthorizer,
     },
 };
 
@@ -124,6 +125,7 @@ fn listener_findings(facts: &ExplainFacts, gateway: &GatewayExplanation) -> Vec<
                 .push(Finding::ok("access", format!("on port {}, {rule}", route.listener.port)));
         }
     }
+    findings.extend(gateway.unusable_authorizers.iter().map(|it| authorizer_finding(source, it)));
     if !gateway.forwarded_path.is_empty() {
         let text = format!("{source} forwards the request as {}", gateway.forwarded_path);
         findings.push(Finding::ok("rewrite", text));
@@ -142,6 +144,22 @@ fn listener_findings(facts: &ExplainFacts, gateway: &GatewayExplanation) -> Vec<
         findings.push(Finding::ok(LISTENER, text));
     }
     findings
+}
+
+fn authorizer_finding(gateway: &str, authorizer: &UnusableAuthorizer) -> Finding {
+    let service = &authorizer.service;
+    let (cause, mend) = if authorizer.is_denied {
+        let names = [gateway, service].map(shell_quote).join(" ");
+        ("intentions deny the calls to it", format!("allow them: lictor intention create {names}"))
+    } else {
+        (
+            "it has no healthy instance",
+            format!("start {service} with a sidecar, or correct its name"),
+        )
+    };
+    let text =
+        format!("requests that need the authorization service {service} get 503, because {cause}");
+    Finding::new(Verdict::Broken, "access", text, mend)
 }
 
 fn expose_advice(facts: &ExplainFacts, gateway: &GatewayExplanation) -> String {

@@ -47,19 +47,23 @@ pub fn access_policy(rules: &AccessRules) -> Result<v1::AccessPolicy, InvalidRul
 }
 
 /// Returns each rule of a policy in words, with its effect.
-pub fn describe_policy(policy: &v1::AccessPolicy) -> Vec<String> {
+pub fn describe_policy(policy: &v1::AccessPolicy, is_http: bool) -> Vec<String> {
+    let effect =
+        |status: u16| if is_http { format!("gets {status}") } else { "is disconnected".to_owned() };
     if !policy.problem.is_empty() {
         return vec![format!("the policy {} denies everything: {}", policy.id, policy.problem)];
     }
     let networks = |place: &str, list: &[String]| {
         let listed = lictor_api::list::join_first(list, 3);
-        (!list.is_empty()).then(|| format!("a client {place} {listed} gets 403 (address_denied)"))
+        (!list.is_empty())
+            .then(|| format!("a client {place} {listed} {} (address_denied)", effect(403)))
     };
     let rate = policy.rate_limit.map(|it| {
         let period = GoDuration(Duration::from_millis(it.period_ms));
-        format!("a client above {} requests per {period} gets 429 (rate_limited)", it.requests)
+        let unit = if is_http { "requests" } else { "connections" };
+        format!("a client above {} {unit} per {period} {} (rate_limited)", it.requests, effect(429))
     });
-    let body = Some(policy.max_body_bytes).filter(|bytes| *bytes > 0);
+    let body = Some(policy.max_body_bytes).filter(|bytes| is_http && *bytes > 0);
     let body = body.map(|bytes| format!("a body above {bytes} bytes gets 413 (bad_request)"));
     let service = policy.authorization.as_ref().map(|it| {
         format!("{} decides each request, and its failures cause 503 (external_denied)", it.address)

@@ -13,8 +13,8 @@ use super::{AttachedRoutes, Topic, watch::Change};
 
 /// The records of all Kubernetes clusters.
 ///
-/// A change to a gateway, certificate or policy touches its own [`Topic::kubernetes_object`]. A change to a
-/// route touches the topic of each old and new gateway.
+/// A change to a gateway, certificate or policy touches its own [`Topic::kubernetes_object`]. A
+/// change to a route touches the topic of each old and new gateway.
 #[derive(Debug, Clone, Default)]
 pub struct GatewayRecords {
     clusters: OrdMap<String, ClusterRecords>,

@@ -193,7 +193,11 @@ impl<'a> GatewayView<'a> {
             kubernetes_route: None,
             conditions,
             jwt_providers,
-            access_rules: policies().flat_map(describe_policy).collect(),
+            access_rules: policies().flat_map(|it| describe_policy(it, true)).collect(),
+            authorizers: policies()
+                .flat_map(|it| &it.authorization)
+                .map(|it| it.address.clone())
+                .collect(),
             redirect_status: redirect.map_or(0, |it| if it.status == 0 { 302 } else { it.status }),
             refusal: refusal.to_owned(),
             splits: describe_splits(routes, &route.splits),
@@ -308,7 +312,7 @@ pub(super) fn tcp_routes(routes: &GatewayRoutes) -> impl Iterator<Item = Gateway
         Some(GatewayRoute {
             listener: describe_listener(listener),
             splits,
-            access_rules: policies().flat_map(describe_policy).collect(),
+            access_rules: policies().flat_map(|it| describe_policy(it, false)).collect(),
             refusal: if is_denied { INVALID_ROUTE_REASON } else { "" }.to_owned(),
             ..GatewayRoute::default()
         })

@@ -26,7 +26,7 @@ impl Exposure {
     /// Adds the service to `entry`, with a new listener if the port has none.
     pub(super) fn apply(&self, entry: &mut Value) -> anyhow::Result<Change> {
         let Self { service, port, protocol, hosts } = self;
-        let added = json!({ "Name": service, "Hosts": hosts });
+        let mut added = json!({ "Name": service, "Hosts": hosts });
         let listeners = list_mut(entry, "Listeners")?;
         let Some(listener) = listeners.iter_mut().find(|it| it["Port"] == *port) else {
             listeners.push(json!({ "Port": port, "Protocol": protocol, "Services": [added] }));
@@ -53,6 +53,11 @@ impl Exposure {
                  service. Choose another -port.",
                 other["Name"]
             );
+        }
+        // A named service overrides the wildcard, and would otherwise lose its protection.
+        let wildcard = services.iter().find(|it| it["Name"] == "*");
+        if let Some(access) = wildcard.and_then(|it| it.get("Access")) {
+            added["Access"] = access.clone();
         }
         services.push(added);
         Ok(Change::Added)
@@ -123,6 +128,14 @@ mod tests {
             { "Name": "api", "Hosts": [] },
         ]);
         assert_eq!(entry, expected);
+    }
+
+    #[test]
+    fn new_service_keeps_the_access_rules_of_the_wildcard() {
+        let (mut entry, access) = (stored(), json!({ "AllowedNetworks": ["192.0.2.0/24"] }));
+        entry["Listeners"][0]["Services"] = json!([{ "Name": "*", "Access": access }]);
+        exposure("api", 80, "http", &[]).apply(&mut entry).unwrap();
+        assert_eq!(entry["Listeners"][0]["Services"][1]["Access"], access);
     }
 
     #[test]
