@@ -159,7 +159,7 @@ pub(super) fn tcp_listener_applies_networks_and_rate(edge: &mut Edge) {
 pub(super) fn denials_are_no_failed_calls(edge: &mut Edge) {
     let client = edge.serve("last", json!({}), &[prefix_rule("/", "green")]);
     client.wait_for_outcome("GET /", "green");
-    let table = edge.mesh.expect_output("top", 0, &["last/1"]);
+    let table = edge.mesh.expect_output("top -once", 0, &["last/1"]);
     for reason in ["address_denied", "rate_limited", "bad_request"] {
         assert!(!table.contains(reason), "{table}");
     }

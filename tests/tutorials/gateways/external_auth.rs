@@ -174,7 +174,7 @@ fn start_oauth2_proxy(edge: &mut Edge, provider: &Application) -> Process {
          --email-domain=shop.test --cookie-secret=0123456789abcdef --cookie-secure=false \
          --redirect-url=http://shop.test/oauth2/callback --oidc-issuer-url=https://login.test \
          --skip-oidc-discovery --login-url={provider}/authorize --redeem-url={provider}/token \
-         --oidc-jwks-url={provider}/keys"
+         --oidc-jwks-url={provider}/keys --oidc-enabled-signing-alg=ES256"
     );
     let mut command = Command::new(tools::from_conda("oauth2-proxy", "7.15.1"));
     let log = edge.mesh.agent.dir().join("oauth2-proxy.log");
