@@ -53,7 +53,7 @@
       {/if}
       <p>{describeMatch(route)}</p>
       {#if describeJwt(route)}<p class="quiet small">Requires {describeJwt(route)}</p>{/if}
-      {#each route.AccessRules ?? [] as rule}<p class="quiet small">Access: {rule}</p>{/each}
+      {#each route.AccessRules ?? [] as rule, at (at)}<p class="quiet small">Access: {rule}</p>{/each}
     </td>
     <td>
       {#if ownResponse(route)}
