@@ -216,5 +216,6 @@ fn mesh_routes_follow_the_gateway_api_or_stand_alone() {
     let rules = render.lines().filter(|it| it.contains("verbs:") && it.contains("apiGroups:"));
     let added = Vec::from_iter(rules.filter(|it| !plain.contains(it)));
     assert!(added.iter().any(|it| it.contains("httproutes/status")), "{added:#?}");
-    assert!(added.iter().all(|it| it.contains("[gateway.networking.k8s.io]")), "{added:#?}");
+    let allowed = ["[gateway.networking.k8s.io]", "[gatewayaccesspolicies"];
+    assert!(added.iter().all(|it| allowed.iter().any(|part| it.contains(part))), "{added:#?}");
 }

@@ -208,11 +208,13 @@ fn pods_without_opt_in_do_not_depend_on_webhook() {
 
 #[test]
 #[ignore = "needs helm"]
-fn webhook_validates_every_crd() {
+fn webhook_validates_every_consul_crd() {
     let objects = render_with("crds.install=true");
     let definitions = objects_of_kind(&objects, "CustomResourceDefinition");
     let mut plurals: Vec<_> =
         definitions.iter().map(|one| text(&one["spec"]["names"]["plural"])).collect();
+    // An invalid policy must be stored, so that it denies its routes. A rejected one leaves them open.
+    plurals.retain(|plural| *plural != "gatewayaccesspolicies");
     plurals.sort_unstable();
     let webhooks =
         objects_of_kind(&objects, "MutatingWebhookConfiguration")[0]["webhooks"].as_sequence();
