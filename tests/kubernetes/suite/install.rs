@@ -20,10 +20,11 @@ pub(crate) const CNI_NET_DIR: &str = "/run/cni/net.d";
 /// The objects that `helm uninstall` keeps according to `docs/kubernetes/upgrade.md#uninstall`. Each entry
 /// is a prefix of a line that `list_cluster_objects` returns. Kubernetes creates the APIService for
 /// the CRDs.
-const OBJECTS_KEPT_AFTER_UNINSTALL: [&str; 3] = [
+const OBJECTS_KEPT_AFTER_UNINSTALL: [&str; 4] = [
     "PersistentVolumeClaim lictor data-lictor-server-",
     "CustomResourceDefinition <none> ",
     "APIService <none> v1alpha1.consul.hashicorp.com",
+    "APIService <none> v1alpha1.lictor.dev",
 ];
 /// Objects that kubelets and API servers create for themselves at unpredictable times. They are
 /// ignored when the cluster is compared with its state before the installation. For example, a node
