@@ -51,9 +51,12 @@ pub(crate) fn page_fails_no_call(cluster: &Cluster) {
     let load = Load::start(cluster, "visitor", ENTRY_URL);
     follow("## 1.");
     follow("## 2.");
-    assert_eq!(call(cluster, "visitor", "http://api").as_deref(), Ok("ok"));
     for source in ["~web.NS", "~NS/visitor"] {
-        wait_for_text(&format!("{source} api.NS - plaintext"), || Ok(follow("## 3.")));
+        wait_for_text(&format!("{source} api.NS - plaintext"), || {
+            // Right after the rollout, a call can still reach an old pod, which counts nothing.
+            assert_eq!(call(cluster, "visitor", "http://api").as_deref(), Ok("ok"));
+            Ok(follow("## 3."))
+        });
     }
     wait_for_text("without mTLS bypassed the intentions", || Ok(doctor(cluster)));
     wait_for_text("but the calls bypass the mesh", || explain(cluster, "web"));
