@@ -7,13 +7,17 @@
 //! INVARIANT: a listener's configuration is replaced as a whole, after its backends have their
 //! endpoints. Open connections use the new configuration from their next request.
 
+mod backend_tls;
+mod cas;
 mod certificates;
+mod client_certificates;
 mod connection;
 mod defect;
 mod listener;
 mod requests;
 pub(crate) mod sni;
 mod sockets;
+mod tcp_route;
 mod terminating;
 mod tls;
 mod watchdog;
@@ -27,8 +31,8 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use lictor_api::mesh::v1::{self, reported_problem::Code};
-use lictor_rules::gateway::HostMap;
+use lictor_api::mesh::v1::{self, listener_section, reported_problem::Code};
+use lictor_rules::gateway::{HostMap, HostPattern};
 use lictor_runtime::accept::{ConnectionLimiter, WhenFull};
 use lictor_sidecar_authorization::{
     Connector, DialBackend, JwtProviders, access_policy::AccessPolicies,
@@ -51,6 +55,8 @@ use rustls::sign::CertifiedKey;
 use tokio::{sync::watch, time::sleep};
 
 use self::{
+    backend_tls::TlsBackends,
+    cas::CaStore,
     certificates::Certificates,
     listener::{Backends, Environment, Listener, ListenerConfig, ListenerSettings, Mode, Policies},
     sockets::Sockets,
@@ -64,6 +70,7 @@ use crate::{
         state::{GatewayStatus, State},
     },
     outbound::Outbound,
+    upstream::ClusterHandle,
 };
 
 /// Interval at which certificate files, prefetched key sets and busy ports are checked.
@@ -72,6 +79,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// of handing it over.
 const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const HANDOVER_TIME: Duration = Duration::from_secs(5);
+const PASSTHROUGH: listener_section::Mode = listener_section::Mode::Passthrough;
 
 /// The listeners of a gateway.
 pub(crate) struct Gateway {
@@ -82,7 +90,9 @@ pub(crate) struct Gateway {
     identities: watch::Receiver<Option<Arc<Identity>>>,
     listener_leaves: watch::Receiver<Option<Leaf>>,
     certificates: Certificates,
+    cas: CaStore,
     tls: TlsBuilder,
+    tls_backends: TlsBackends,
     connector: Connector,
     policies: Arc<Policies>,
     /// Shared with the clients of authorization services.
@@ -126,7 +136,9 @@ impl Gateway {
             identities: state.certs.current().subscribe(),
             listener_leaves: state.listener_leaf.subscribe(),
             certificates: Certificates::new(state.key_directories.clone()),
+            cas: CaStore::default(),
             tls: TlsBuilder::new(limits.post_quantum),
+            tls_backends: TlsBackends::default(),
             policies: Arc::new(Policies {
                 jwt_providers: JwtProviders::new(&[], None, &connector),
                 access: AccessPolicies::default(),
@@ -171,11 +183,12 @@ impl Gateway {
         let mesh_key = self.mesh_key();
         let failures = &self.environment.state.failures;
         let hosts = || listener::tls_hosts(settings, snapshot);
-        let has_new_certificates = self
-            .certificates
-            .update(&settings.certificates, mesh_key.as_ref(), hosts, failures)
-            .await;
+        let served = listener_certificates(settings);
+        let has_new_certificates =
+            self.certificates.update(&served, mesh_key.as_ref(), hosts, failures).await;
         if has_new_settings {
+            self.cas.update(settings).await;
+            self.tls_backends.update(settings, &mut self.cas);
             self.update_policies();
         }
         if has_new_settings || has_new_certificates {
@@ -218,7 +231,15 @@ impl Gateway {
                 (ALWAYS, Code::CertificateUnusable, "the listener has no certificate".to_owned())
             });
             let of_certificates = of_certificates.chain(missing);
-            let routed = routed.remove(port).unwrap_or_default();
+            let settings = self.listener_settings.get(port);
+            let of_clients = settings.and_then(|it| it.client_validation()?.problem.clone());
+            let of_certificates =
+                of_certificates.chain(of_clients.map(|it| (ALWAYS, Code::CertificateUnusable, it)));
+            let mut routed = routed.remove(port).unwrap_or_default();
+            routed.retain(|host| {
+                let HostPattern::Exact(name) = host else { return false };
+                settings.is_some_and(|it| it.sections.mode(name) != Some(PASSTHROUGH))
+            });
             let mismatch = tls.as_ref().and_then(|tls| self.certificates.mismatch(tls, &routed));
             problems.extend(closed.into_iter().chain(of_certificates).chain(mismatch).map(
                 |(period, code, detail)| {
@@ -236,6 +257,8 @@ impl Gateway {
         }
         let unusable = self.policies.access.first_problem();
         problems.extend(unusable.map(|it| (ALWAYS, problem(Code::AccessPolicyUnusable, &it))));
+        let of_backends = self.tls_backends.problems().into_iter();
+        problems.extend(of_backends.map(|(period, code, detail)| (period, problem(code, &detail))));
         problems.sort_by_key(|(_, problem)| problem.code);
         problems
     }
@@ -254,18 +277,17 @@ impl Gateway {
 
     /// A listener without TLS keeps the gateway in service. It may carry the renewal's challenge.
     fn unusable_from(&self) -> Option<i64> {
-        let serves_plaintext = self
-            .settings
-            .listeners
-            .iter()
-            .any(|it| it.tls.is_none() && (it.https_redirect.is_none() || it.trusted_hops > 0));
+        let needs_no_certificate = self.settings.listeners.iter().any(|it| {
+            it.tls.is_none() && (it.https_redirect.is_none() || it.trusted_hops > 0)
+                || it.sections.iter().any(|section| section.mode() == PASSTHROUGH)
+        });
         // The servers omit a certificate whose entry is missing.
-        let has_none = self.settings.certificates.is_empty()
+        let has_none = listener_certificates(&self.settings).is_empty()
             && self.settings.listeners.iter().any(|it| it.tls.is_some());
         self.certificates
             .unusable_from()
             .or(has_none.then_some(i64::MIN))
-            .filter(|_| !serves_plaintext)
+            .filter(|_| !needs_no_certificate)
     }
 
     /// The port is open only while the gateway can serve, so that the agent's TCP check can tell.
@@ -317,10 +339,8 @@ impl Gateway {
     fn compile_listeners(&mut self) {
         (self.listener_settings, self.listener_errors) = Default::default();
         for message in &self.settings.listeners {
-            let is_http = !listener::is_tcp(message);
-            let tls =
-                message.tls.as_ref().map(|tls| self.tls.build(tls, &self.certificates, is_http));
-            match tls.transpose().and_then(|tls| ListenerSettings::compile(message, tls)) {
+            let tls = self.tls.build(message, &self.certificates, &mut self.cas);
+            match tls.and_then(|tls| ListenerSettings::compile(message, tls)) {
                 Ok(settings) => {
                     drop(self.listener_settings.insert(message.port, Arc::new(settings)))
                 }
@@ -334,19 +354,20 @@ impl Gateway {
         }
     }
 
-    /// A backend keeps its connections and its health across updates. Requests that are running
-    /// keep a removed backend alive.
+    /// A backend keeps its connections and its health across updates, unless its TLS settings
+    /// change. Requests that are running keep a removed backend alive.
     fn update_backends(&mut self, snapshot: &Snapshot) {
         let Environment { state, limits, drain, .. } = &*self.environment;
         let known = Arc::clone(&self.backends.lock());
         let update = |(id, target): (&String, &Arc<lictor_sidecar_base::target::Target>)| {
-            let backend = known.get(id.as_str()).cloned().unwrap_or_else(|| {
-                Arc::new(Outbound::new(
-                    &target.service,
-                    Arc::clone(state),
-                    limits.clone(),
-                    drain.clone(),
-                ))
+            let tls = self.tls_backends.get(id);
+            let kept = known.get(id.as_str());
+            let kept =
+                kept.filter(|it| it.cluster.tls.as_ref().map(Arc::as_ptr) == tls.map(Arc::as_ptr));
+            let backend = kept.cloned().unwrap_or_else(|| {
+                let (state, tasks) = (Arc::clone(state), drain.tasks.clone());
+                let cluster = ClusterHandle::new(&target.service, state, limits.clone(), tasks);
+                Arc::new(Outbound::of_cluster(cluster.with_tls(tls.cloned()), drain.clone()))
             });
             backend.update(id, target, snapshot);
             (id.as_str().into(), backend)
@@ -393,6 +414,10 @@ impl Gateway {
             }
         }
     }
+}
+
+fn listener_certificates(settings: &v1::Gateway) -> Vec<&v1::GatewayCertificate> {
+    settings.certificates.iter().filter(|it| it.id != settings.backend_certificate).collect()
 }
 
 impl Port {

@@ -9,7 +9,7 @@ use lictor_sidecar_net::tls::{certs::Identity, peer::Peer};
 use lictor_sidecar_telemetry::requests::{RequestRecord, RequestSource};
 use tokio::sync::watch;
 
-use crate::upstream::cluster::Attempt;
+use crate::{control::state::State, upstream::cluster::Attempt};
 
 pub(crate) type Exchange = lictor_l7::exchange::Exchange<TrackedRequest>;
 pub(crate) type ResponseBody = lictor_l7::exchange::ResponseBody<TrackedRequest>;
@@ -77,10 +77,11 @@ pub(crate) struct InstanceTrust {
 }
 
 impl InstanceTrust {
-    pub(crate) fn new(peer: Peer, mut identities: watch::Receiver<Option<Arc<Identity>>>) -> Self {
+    pub(crate) fn watch(peer: Peer, state: &State) -> Box<dyn PeerTrust> {
+        let mut identities = state.certs.current().subscribe();
         // The roots may have changed during the handshake.
         identities.mark_changed();
-        Self { peer, identities }
+        Box::new(Self { peer, identities })
     }
 }
 

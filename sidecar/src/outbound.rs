@@ -17,6 +17,7 @@ mod destination;
 mod forward;
 mod gateway_stream;
 mod http;
+mod mirror;
 mod passthrough;
 pub(crate) mod redirected;
 mod replay;
@@ -77,6 +78,8 @@ pub(crate) struct Outbound {
     routes: watch::Sender<Option<HttpRoutes>>,
     drain: Drain,
     open: ConnectionCounter,
+    /// The running copies of requests, if the upstream is a mirror.
+    copies: ConnectionCounter,
     group: Group,
     chooser: EndpointChooser,
 }
@@ -91,10 +94,19 @@ enum NotEstablished {
 
 impl Outbound {
     pub(crate) fn new(service: &str, state: Arc<State>, limits: Limits, drain: Drain) -> Self {
-        let cluster = Arc::new(ClusterHandle::new(service, state, limits, drain.tasks.clone()));
-        let (open, chooser) = (ConnectionCounter::new(), EndpointChooser::default());
-        let routes = watch::Sender::default();
-        Self { cluster, routes, drain, open, group: Group::unique(), chooser }
+        Self::of_cluster(ClusterHandle::new(service, state, limits, drain.tasks.clone()), drain)
+    }
+
+    pub(crate) fn of_cluster(cluster: ClusterHandle, drain: Drain) -> Self {
+        Self {
+            cluster: Arc::new(cluster),
+            routes: watch::Sender::default(),
+            drain,
+            open: ConnectionCounter::new(),
+            copies: ConnectionCounter::new(),
+            group: Group::unique(),
+            chooser: EndpointChooser::default(),
+        }
     }
 
     /// Replaces the endpoints and the routes of the upstream, whose ID in `snapshot` is `id`. Open

@@ -10,6 +10,7 @@ pub(crate) mod connection;
 mod failover;
 mod handle;
 mod handshake_limit;
+pub(crate) mod origin;
 pub(crate) mod pool;
 mod probe;
 pub(crate) mod request_result;

@@ -47,6 +47,7 @@ fn object(namespace: &str, name: impl ToString) -> ObjectName {
 /// several rules, each has a long match.
 fn route(parent: &ObjectName, ports: u16, rules: usize, backends: &[ObjectName]) -> RouteRecord {
     let backend = |it: &ObjectName| BackendReference {
+        tls: None,
         service: it.clone(),
         port: 1,
         protocol: PortProtocol::Http,

@@ -7,12 +7,17 @@
 mod chain;
 mod leaf;
 mod p521;
+pub mod pem;
 mod roots;
 #[cfg(test)]
 mod testing;
 mod validity;
 
-use std::sync::{Arc, LazyLock};
+use std::{
+    borrow::Borrow,
+    fmt::Debug,
+    sync::{Arc, LazyLock},
+};
 
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, InconsistentKeys, OtherError,
@@ -216,9 +221,9 @@ impl ServerCertVerifier for AnyServer {
 
 /// Accepts a server whose certificate is trusted and valid for the server's name.
 #[derive(Debug)]
-pub struct ServerVerifier(pub Roots);
+pub struct ServerVerifier<R = Roots>(pub R);
 
-impl ServerCertVerifier for ServerVerifier {
+impl<R: Borrow<Roots> + Debug + Send + Sync> ServerCertVerifier for ServerVerifier<R> {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -227,7 +232,7 @@ impl ServerCertVerifier for ServerVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.0.verify(Purpose::Server, certificate, intermediates, now)?;
+        self.0.borrow().verify(Purpose::Server, certificate, intermediates, now)?;
         verify_server_name(&ParsedCertificate::try_from(&leaf::as_version_3(certificate))?, name)?;
         Ok(ServerCertVerified::assertion())
     }

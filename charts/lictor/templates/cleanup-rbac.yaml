@@ -125,9 +125,11 @@ metadata:
   labels: {{- $labels | nindent 4 }}
   annotations: {helm.sh/resource-policy: keep}
 rules:
-  {{- $kinds := list "gatewayclasses" "gateways" "httproutes" "grpcroutes" "tcproutes" }}
+  {{- $kinds := list "gatewayclasses" "gateways" "listenersets" "httproutes" "grpcroutes" "tcproutes" "tlsroutes" "backendtlspolicies" }}
   - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join ", " $kinds }}], verbs: [list]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join "/status, " $kinds }}/status], verbs: [patch]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [list]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies/status], verbs: [patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -52,22 +52,22 @@ rules:
   # Report problems as Events.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
   {{- if .Values.gatewayAPI.enabled }}
-  # Read the Gateway API's resources and update their status. Grants and policies get no status.
-  {{- $gatewayKinds := list "gatewayclasses" "gateways" "httproutes" "grpcroutes" "tcproutes" }}
-  - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join ", " $gatewayKinds }}, referencegrants, backendtlspolicies], verbs: [list, watch]}
+  # Read the Gateway API's resources and update their status. Grants get no status.
+  {{- $gatewayKinds := list "gatewayclasses" "gateways" "listenersets" "httproutes" "grpcroutes" "tcproutes" "tlsroutes" "backendtlspolicies" }}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join ", " $gatewayKinds }}, referencegrants], verbs: [list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [{{ join "/status, " $gatewayKinds }}/status], verbs: [patch]}
   # Create the classes in gatewayAPI.classNames. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [create]}
-  # A listener's certificate can be in any namespace.
-  - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch]}
+  # Certificates and CAs can be in any namespace.
+  - {apiGroups: [""], resources: [secrets, configmaps], verbs: [get, list, watch]}
   # Manage each Gateway's workload in the Gateway's namespace.
   - {apiGroups: [apps], resources: [deployments], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [""], resources: [services, serviceaccounts], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list, watch, create, patch, delete]}
   {{- else if .Values.gatewayAPI.meshRoutes }}
-  # Read the routes of Services and update their status. A TCPRoute gets a status that rejects it.
-  - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes, tcproutes, referencegrants, backendtlspolicies], verbs: [list, watch]}
-  - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status, grpcroutes/status, tcproutes/status], verbs: [patch]}
+  # Read the routes of Services and update their status. A TCPRoute or TLSRoute gets a status that rejects it.
+  - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes, tcproutes, tlsroutes, referencegrants, backendtlspolicies], verbs: [list, watch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status, grpcroutes/status, tcproutes/status, tlsroutes/status], verbs: [patch]}
   {{- end }}
   {{- if or .Values.gatewayAPI.enabled .Values.gatewayAPI.meshRoutes }}
   # Read access policies and update their status.

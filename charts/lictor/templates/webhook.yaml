@@ -82,7 +82,7 @@ webhooks:
       # Rejects the edits that would stop a serving Gateway.
       - apiGroups: [gateway.networking.k8s.io]
         apiVersions: ["*"]
-        resources: [gatewayclasses, gateways, grpcroutes, httproutes, tcproutes]
+        resources: [gatewayclasses, gateways, grpcroutes, httproutes, tcproutes, tlsroutes]
         operations: [UPDATE]
         scope: "*"
       - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [UPDATE], scope: Namespaced}

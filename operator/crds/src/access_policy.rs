@@ -50,7 +50,7 @@ pub struct Target {
     #[schemars(extend("enum" = ["gateway.networking.k8s.io"]))]
     pub group: Option<String>,
     /// Kind of the object.
-    #[schemars(extend("enum" = ["Gateway", "HTTPRoute", "GRPCRoute", "TCPRoute"]))]
+    #[schemars(extend("enum" = ["Gateway", "ListenerSet", "HTTPRoute", "GRPCRoute", "TCPRoute", "TLSRoute"]))]
     pub kind: String,
     /// Name of the object.
     #[schemars(length(max = 253))]

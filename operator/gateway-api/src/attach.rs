@@ -7,10 +7,13 @@ mod service;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
-use lictor_api::types::gateway_api::{Attachment, ObjectName, Record, RouteRecord};
+use lictor_api::types::gateway_api::{
+    Attachment, ListenerProtocol, ObjectName, Record, RecordKind, RouteRecord,
+};
 use lictor_operator_base::contract::GATEWAY_CONTROLLER;
 
 use self::{
@@ -18,41 +21,43 @@ use self::{
     service::ServiceAttacher,
 };
 use crate::{
-    backend_tls::TlsBackends,
-    backends::resolve_backends,
+    backend_tls::{PolicyUses, TlsPolicies},
+    backends::{BackendResolver, TlsUse, needs_gateway},
     gateway::ManagedGateway,
     grants::Grants,
     inputs::Inputs,
-    objects::GROUP,
+    objects::LISTENER_SET,
     outputs::{BackendUse, Outputs},
+    problem::Problem,
     protection::Protector,
     route::Route,
 };
 
-/// The positions of the Gateways, by namespace and name.
-type Positions<'a> = BTreeMap<(&'a str, &'a str), usize>;
+/// For the kind, namespace and name of each parent, the positions of its Gateway and of its
+/// listeners there. A rejected ListenerSet has no listeners.
+type Positions<'a> = BTreeMap<(&'a str, &'a str, &'a str), (usize, Option<Range<usize>>)>;
 /// The hostnames of a route, by the positions of the Gateway and the listener.
 type Bindings<'a> = BTreeMap<(usize, usize), Vec<&'a str>>;
 
-/// Adds the records and statuses of all routes. An older route wins every conflict.
+/// Adds the records and statuses of all routes. An older route wins every conflict. Returns the
+/// gateways of each BackendTLSPolicy.
 pub(super) fn attach_routes<'a>(
     inputs: Inputs<'a>,
-    grants: &Grants<'a>,
+    grants: &'a Grants<'a>,
+    tls_policies: &TlsPolicies<'a>,
     gateways: &mut [ManagedGateway<'a>],
     outputs: &mut Outputs,
-) {
-    let mut positions = Positions::new();
-    for (position, gateway) in gateways.iter().enumerate() {
-        let (namespace, name) = gateway.key;
-        positions.insert((namespace.as_str(), name.as_str()), position);
-    }
-    let kinds = [inputs.http_routes, inputs.grpc_routes, inputs.tcp_routes];
+) -> PolicyUses<'a> {
+    let positions = index_parents(gateways);
+    let kinds = [inputs.http_routes, inputs.grpc_routes, inputs.tcp_routes, inputs.tls_routes];
     let mut routes: Vec<&'a Route> = kinds.into_iter().flat_map(BTreeMap::values).collect();
     routes.sort_by_key(|&route| (route.created, &route.key.name));
-    let tls_backends = TlsBackends::new(inputs.tls_policies);
-    let mut protector = Protector::new(inputs, grants, &tls_backends);
-    gateways.iter_mut().for_each(|gateway| protector.protect_gateway(gateway));
-    let mut attacher = ServiceAttacher::new(inputs, &routes);
+    let mut protector = Protector::new(inputs, grants, tls_policies);
+    for gateway in gateways.iter_mut() {
+        protector.protect_gateway(gateway);
+        gateway.limit_record();
+    }
+    let (mut attacher, mut tls_uses) = (ServiceAttacher::new(inputs, &routes), PolicyUses::new());
     for route in routes {
         let mut parents = find_parents(route, inputs, &positions, gateways);
         let mut services = attacher.find_parents(route);
@@ -63,18 +68,21 @@ pub(super) fn attach_routes<'a>(
             continue;
         }
         for parent in &parents {
-            let mut backends = route.rules.iter().flat_map(|it| it.backends.iter().flatten());
             let gateway = &mut gateways[parent.gateway];
-            gateway.has_name_of_backend |= backends.any(|it| it.service == gateway.name);
+            gateway.has_name_of_backend |= route.backends().any(|it| it.service == gateway.name);
         }
         // Other callers would lend their identities to a backend that they have not chosen.
         let has_other_callers =
             !parents.is_empty() || services.iter().any(|it| it.is_local_to(route));
         let grants = has_other_callers.then_some(grants);
-        let (mut record, mut unresolved) =
-            resolve_backends(route, inputs.services, grants, &tls_backends);
+        let mut resolver =
+            BackendResolver::new(inputs, grants, tls_policies, tls_use(&parents, gateways));
+        let (mut record, mut unresolved) = resolver.resolve_route(route);
+        let of_sidecars =
+            record.backends.iter().find(|it| it.tls.is_some() && !services.is_empty());
+        let of_sidecars = of_sidecars.map(|it| needs_gateway(&it.service, it.port));
         if !record.rules.is_empty() {
-            record.attachments = attachments(&bindings(&parents), gateways);
+            record.attachments = attachments(route, &bindings(&parents), gateways);
             let denial = protector.protect_route(route, &mut record, !parents.is_empty());
             unresolved = unresolved.or(denial);
             attacher.admit(route, &mut record, &mut services);
@@ -85,14 +93,46 @@ pub(super) fn attach_routes<'a>(
         }
         let statuses =
             parents.iter().map(|it| it.status(route, &gateways[it.gateway], unresolved.as_ref()));
-        let of_services = services.iter().map(|it| attacher.status(route, it, unresolved.as_ref()));
+        let of_sidecars = unresolved.as_ref().or(of_sidecars.as_ref());
+        let of_services = services.iter().map(|it| attacher.status(route, it, of_sidecars));
         outputs.route_statuses.insert(route.key.clone(), statuses.chain(of_services).collect());
+        for policy in resolver.concerned {
+            tls_uses
+                .entry(policy)
+                .or_default()
+                .extend(record.attachments.iter().map(|it| it.gateway.clone()));
+        }
         if !(record.attachments.is_empty() && record.services.is_empty()) {
             outputs.backend_uses.push(backend_use(route, &record));
             outputs.records.insert(route.key.clone(), Arc::new(Record::Route(record)));
         }
     }
-    protector.finish(outputs);
+    protector.finish(&mut tls_uses, outputs);
+    tls_uses
+}
+
+fn index_parents<'a>(gateways: &[ManagedGateway<'a>]) -> Positions<'a> {
+    let mut positions = Positions::new();
+    for (position, gateway) in gateways.iter().enumerate() {
+        let own = (RecordKind::Gateway.as_str(), gateway.key, Some(gateway.own_listeners()));
+        let sets = gateway.sets.iter().map(|it| (LISTENER_SET, it.key, it.listeners.clone().ok()));
+        for (kind, (namespace, name), listeners) in sets.chain([own]) {
+            positions.insert((kind, namespace, name), (position, listeners));
+        }
+    }
+    positions
+}
+
+fn tls_use(parents: &[Parent<'_>], gateways: &[ManagedGateway<'_>]) -> TlsUse {
+    let selected = Vec::from_iter(bindings(parents).into_keys());
+    let passes_through = |&(gateway, listener): &(usize, usize)| {
+        gateways[gateway].listeners[listener].protocol == Some(ListenerProtocol::Passthrough)
+    };
+    match parents {
+        [] => TlsUse::Impossible,
+        _ if !selected.is_empty() && selected.iter().all(passes_through) => TlsUse::Unneeded,
+        _ => TlsUse::Applied,
+    }
 }
 
 fn find_parents<'a>(
@@ -102,18 +142,18 @@ fn find_parents<'a>(
     gateways: &[ManagedGateway<'a>],
 ) -> Vec<Parent<'a>> {
     let namespace = route.key.name.namespace.as_str();
-    let labels = inputs.namespace_labels.get(&(String::new(), namespace.to_owned()));
-    let mut parents = Vec::new();
-    for reference in &route.parents {
-        let is_gateway = reference.group.as_deref().unwrap_or(GROUP) == GROUP
-            && reference.kind.as_deref().unwrap_or("Gateway") == "Gateway";
-        let name = (reference.namespace.as_deref().unwrap_or(namespace), reference.name.as_str());
-        if is_gateway && let Some(&gateway) = positions.get(&name) {
-            let bindings = bind(route, reference, &gateways[gateway].listeners, labels);
-            parents.push(Parent { reference, gateway, bindings });
-        }
-    }
-    parents
+    let labels = inputs.labels_of(namespace);
+    let parents = route.parents.iter().filter_map(|reference| {
+        let (gateway, listeners) = positions.get(&reference.target(namespace)?)?.clone();
+        let message = "the ListenerSet is not attached to its Gateway: see its status";
+        let bindings =
+            listeners.ok_or_else(|| Problem::new("NoMatchingParent", message)).and_then(|own| {
+                let listeners = own.clone().zip(&gateways[gateway].listeners[own]);
+                bind(route, reference, listeners, labels)
+            });
+        Some(Parent { reference, gateway, bindings })
+    });
+    parents.collect()
 }
 
 /// Several parent references can select the same listener.
@@ -128,17 +168,24 @@ fn bindings<'a>(parents: &[Parent<'a>]) -> Bindings<'a> {
 }
 
 /// Omits rejected listeners, and TCP listeners that have an older route.
-fn attachments(bindings: &Bindings<'_>, gateways: &[ManagedGateway<'_>]) -> Vec<Attachment> {
+fn attachments(
+    route: &Route,
+    bindings: &Bindings<'_>,
+    gateways: &[ManagedGateway<'_>],
+) -> Vec<Attachment> {
     let mut attachments = Vec::with_capacity(bindings.len());
     for (&(gateway, listener), hostnames) in bindings {
         let gateway = &gateways[gateway];
         let listener = &gateway.listeners[listener];
         let is_accepted = gateway.rejection.is_none() && listener.rejection.is_none();
-        if is_accepted && listener.tcp_route.is_none() {
+        let is_taken = route.key.kind == RecordKind::TcpRoute
+            && listener.older_route(&route.key, &[]).is_some();
+        if let Some(record) = listener.record.as_ref().filter(|_| is_accepted && !is_taken) {
             attachments.push(Attachment {
                 gateway: gateway.name.clone(),
-                listener: listener.spec.name.clone(),
+                listener: record.name.clone(),
                 hostnames: hostnames.iter().map(|hostname| (*hostname).to_owned()).collect(),
+                is_closed: false,
             });
         }
     }

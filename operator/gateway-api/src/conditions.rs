@@ -10,6 +10,7 @@ pub(super) const CONFLICTED: &str = "Conflicted";
 pub(super) const IGNORED_BY_CALLERS: &str = "lictor.dev/IgnoredByCallers";
 /// Warns about a valid CORS filter that allows credentials from every origin.
 pub(super) const INSECURE_CORS: &str = "lictor.dev/InsecureCORS";
+pub(super) const INSECURE_VALIDATION: &str = "InsecureFrontendValidationMode";
 pub(super) const NO_WEIGHTED_BACKEND: &str = "lictor.dev/NoWeightedBackend";
 pub(super) const OVERLAPPING_TLS: &str = "OverlappingTLSConfig";
 /// Names the routers and splitters that the requests of a Service's route skip.

@@ -1,10 +1,11 @@
 //! A Gateway of this controller: its record, its workload and its status.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use kube::ResourceExt as _;
 use lictor_api::types::gateway_api::{
-    CLIENTS_LEVEL, ClientsRecord, GatewayRecord, ObjectName, Record, RecordKey, RecordKind,
+    CLIENTS_LEVEL, ClientsRecord, GatewayRecord, ListenerProtocol, MAX_RECORD_BYTES, ObjectName,
+    Record, RecordKey, RecordKind,
 };
 use lictor_operator_base::{
     annotations::table::ignored_gateway_annotation, contract::GATEWAY_WORKLOAD_NAME,
@@ -13,13 +14,23 @@ use lictor_validation::quote;
 
 use crate::{
     addresses::{check_assigned, check_supported, status_address},
+    ca_bundles::CaBundles,
     class::check_class,
+    client_validation::ClientValidations,
     clients::read_clients,
-    conditions::{ACCEPTED, Conditions, PROGRAMMED, UNSUPPORTED_FIELD, WORKLOAD},
+    conditions::{
+        ACCEPTED, Conditions, INSECURE_VALIDATION, PROGRAMMED, RESOLVED_REFS, UNSUPPORTED_FIELD,
+        WORKLOAD,
+    },
     grants::Grants,
     inputs::Inputs,
-    listener::{Certificates, Listener},
+    listener::{
+        Certificates, INVALID_CERTIFICATE, Listener, ListenerContext, describe_invalid,
+        find_conflict,
+    },
+    listener_set::{AttachedSet, Candidate, allowed_namespaces},
     names::{object_name, requested_name, workload_name},
+    namespaces::Namespaces,
     objects::{Gateway, GatewayClass, GatewayStatus, StatusAddress},
     outputs::Outputs,
     problem::{Problem, check_fields},
@@ -37,8 +48,12 @@ pub(super) struct ManagedGateway<'a> {
     pub(super) lacks_class: bool,
     clients: ClientsRecord,
     clients_problem: Option<Problem>,
+    /// The Gateway's own listeners, followed by those of `sets`.
     pub(super) listeners: Vec<Listener<'a>>,
-    certificates: Certificates<'a>,
+    pub(super) sets: Vec<AttachedSet<'a>>,
+    context: ListenerContext<'a>,
+    /// The certificate for TLS backends, if the Gateway names one.
+    backend_certificate: Option<Result<ObjectName, Problem>>,
     /// A rejected Gateway has no record, and its workload has no ports.
     pub(super) rejection: Option<Problem>,
     /// The size of the attached routes.
@@ -47,26 +62,38 @@ pub(super) struct ManagedGateway<'a> {
 
 impl<'a> ManagedGateway<'a> {
     pub(super) fn new(
-        key: &'a (String, String),
-        object: &'a Gateway,
+        (key, object): (&'a (String, String), &'a Gateway),
         class: &GatewayClass,
+        sets: &[Candidate<'a>],
         inputs: Inputs<'a>,
         grants: &'a Grants<'a>,
+        bundles: &mut CaBundles<'_>,
     ) -> Self {
         let (namespace, spec) = (key.0.as_str(), &object.spec);
-        let mut certificates = Certificates::new(namespace, grants, inputs.certificates);
-        let listeners: Vec<Listener<'a>> = (spec.listeners.iter())
-            .map(|it| {
-                Listener::new(it, (namespace, spec), inputs.reserved_ports, &mut certificates)
-            })
-            .collect();
+        let mut context = ListenerContext {
+            inputs,
+            gateway: spec,
+            certificates: Certificates::new(grants, inputs.certificates),
+            validations: ClientValidations::new(&spec.tls.frontend, namespace, bundles),
+        };
+        let backend_certificate = resolve_backend_certificate(namespace, &mut context);
+        let mut listeners = Vec::from_iter(spec.listeners.iter().map(|it| {
+            let (owner, conflict) =
+                ((RecordKind::Gateway.as_str(), namespace), find_conflict(it, &spec.listeners));
+            Listener::new((it, it.name.clone()), owner, conflict, &mut context)
+        }));
+        let allowed = allowed_namespaces(spec, namespace).unwrap_or(Namespaces::None);
+        let sets =
+            sets.iter().map(|it| AttachedSet::new(*it, &allowed, &mut listeners, &mut context));
+        let sets = Vec::from_iter(sets);
+        Listener::mark_overlaps(&mut listeners);
         let existing = inputs.workloads.get(key).and_then(|it| it.name.clone());
         let mut rejection = check_state(object, class).and_then(|()| check_gateway(object)).err();
         if rejection.is_none() && existing.is_none() {
             rejection = spec.addresses.iter().try_for_each(check_supported).err();
         }
         if rejection.is_none() && listeners.iter().all(|it| it.rejection.is_some()) {
-            rejection = Some(describe_rejected(&listeners));
+            rejection = Some(describe_invalid(&listeners[..spec.listeners.len()]));
         }
         let (mut clients, mut clients_problem) =
             read_clients(object.annotations()).unwrap_or_default();
@@ -88,16 +115,46 @@ impl<'a> ManagedGateway<'a> {
             clients,
             clients_problem,
             listeners,
-            certificates,
+            sets,
+            context,
+            backend_certificate,
             rejection,
             route_bytes: 0,
         }
     }
 
+    /// Returns the positions of the Gateway's own listeners.
+    pub(super) fn own_listeners(&self) -> Range<usize> {
+        0..self.object.spec.listeners.len()
+    }
+
+    /// Rejects the listeners of ListenerSets for which the record has no room. The servers would
+    /// otherwise reject the whole Gateway. The listeners must have their policies.
+    pub(super) fn limit_record(&mut self) {
+        if self.sets.is_empty() {
+            return;
+        }
+        let own = self.own_listeners();
+        let without_listeners = GatewayRecord { listeners: Vec::new(), ..self.record() };
+        let mut bytes = json_bytes(&Record::Gateway(without_listeners));
+        for (position, listener) in self.listeners.iter_mut().enumerate() {
+            let total = bytes + json_bytes(&listener.record) + ",".len();
+            if own.contains(&position) || total <= MAX_RECORD_BYTES {
+                bytes = total;
+            } else if listener.record.take().is_some() {
+                let message = format!(
+                    "the Gateway's listeners exceed {} KiB: use fewer listeners or policies, or another Gateway",
+                    MAX_RECORD_BYTES >> 10
+                );
+                listener.rejection = Some(Problem::new("TooManyListeners", message));
+            }
+        }
+    }
+
     /// Adds the Gateway's outputs. All routes must have attached.
     pub(super) fn finish(self, inputs: Inputs<'_>, outputs: &mut Outputs) {
-        outputs.gateway_statuses.insert(self.key.clone(), self.status(inputs));
-        outputs.secrets.extend(self.certificates.permitted.iter().cloned());
+        self.add_statuses(inputs, outputs);
+        outputs.secrets.extend(self.context.certificates.permitted.iter().cloned());
         let workload = WorkloadSpec::without_ports(self.object, self.has_name_of_backend);
         if self.rejection.is_some() {
             // A mistake in the Gateway must not release the address of its load balancer.
@@ -106,39 +163,67 @@ impl<'a> ManagedGateway<'a> {
             }
             return;
         }
-        let accepted = self.listeners.iter().filter(|it| it.rejection.is_none());
-        let ports: BTreeSet<u16> =
-            accepted.filter_map(|it| it.record.as_ref().map(|record| record.port)).collect();
-        // A listener with unsupported settings gets no routes. It stays on a shared port, so that
-        // its hosts do not reach a broader listener that lacks those settings.
-        let records = self.listeners.into_iter().filter_map(|it| it.record);
-        let listeners = records.filter(|record| ports.contains(&record.port)).collect();
-        let workload = WorkloadSpec { ports: ports.into_iter().collect(), ..workload };
-        outputs.workloads.insert(self.key.clone(), workload);
-        let key = RecordKey { kind: RecordKind::Gateway, name: self.name };
-        outputs.records.insert(
-            key,
-            Arc::new(Record::Gateway(GatewayRecord { listeners, clients: self.clients })),
-        );
-        for (name, record) in self.certificates.used {
+        let ports = self.accepted_ports(|_| true).into_iter().collect();
+        outputs.workloads.insert(self.key.clone(), WorkloadSpec { ports, ..workload });
+        let record = Arc::new(Record::Gateway(self.record()));
+        outputs.records.insert(RecordKey { kind: RecordKind::Gateway, name: self.name }, record);
+        for (name, record) in self.context.certificates.used {
             outputs.records.insert(RecordKey { kind: RecordKind::Secret, name }, record);
         }
     }
 
-    fn status(&self, inputs: Inputs<'_>) -> GatewayStatus {
+    fn accepted_ports(&self, is_selected: fn(ListenerProtocol) -> bool) -> BTreeSet<u16> {
+        let accepted =
+            self.listeners.iter().filter(|it| it.rejection.is_none()).flat_map(|it| &it.record);
+        accepted.filter(|it| is_selected(it.protocol)).map(|it| it.port).collect()
+    }
+
+    fn record(&self) -> GatewayRecord {
+        // A listener with unsupported settings gets no routes. It stays on a shared port, so that
+        // its hosts do not reach a broader listener that lacks those settings.
+        let (ports, records) =
+            (self.accepted_ports(|_| true), self.listeners.iter().flat_map(|it| &it.record));
+        GatewayRecord {
+            listeners: records.filter(|it| ports.contains(&it.port)).cloned().collect(),
+            clients: self.clients.clone(),
+            client_validations: self
+                .context
+                .validations
+                .records(&self.accepted_ports(ListenerProtocol::terminates_tls)),
+            backend_certificate: self.backend_certificate.clone().and_then(Result::ok),
+        }
+    }
+
+    fn add_statuses(&self, inputs: Inputs<'_>, outputs: &mut Outputs) {
         let workload = inputs.workloads.get(self.key).filter(|_| self.rejection.is_none());
         let values = workload.into_iter().flat_map(|it| &it.addresses);
         let addresses: Vec<StatusAddress> = values.map(|value| status_address(value)).collect();
         let unprogrammed = self.check_programmed(inputs.server_problem, workload, &addresses).err();
-        let generation = self.object.metadata.generation;
+        let (generation, own) =
+            (self.object.metadata.generation, &self.listeners[self.own_listeners()]);
         let mut conditions = Conditions::new(generation);
-        if self.rejection.is_none() && self.listeners.iter().any(|it| it.rejection.is_some()) {
-            conditions.warn(ACCEPTED, Some(&describe_rejected(&self.listeners)));
+        if self.rejection.is_none() && own.iter().any(|it| it.rejection.is_some()) {
+            conditions.warn(ACCEPTED, Some(&describe_invalid(own)));
         } else {
             conditions.report(ACCEPTED, self.rejection.as_ref(), "the Gateway is accepted");
         }
         conditions.report(PROGRAMMED, unprogrammed.as_ref(), "the Gateway is ready");
-        let skipped = self.check_names().and_then(|()| check_skipped_fields(self.object));
+        if let Some(certificate) = &self.backend_certificate {
+            conditions.report(
+                RESOLVED_REFS,
+                certificate.as_ref().err(),
+                "the client certificate is valid",
+            );
+        }
+        conditions.warn(INSECURE_VALIDATION, self.context.validations.insecure_mode().as_ref());
+        let terminating = self
+            .listeners
+            .iter()
+            .filter(|it| it.protocol.is_some_and(ListenerProtocol::terminates_tls));
+        let skipped = (self.check_names().and_then(|()| check_skipped_fields(self.object)))
+            .and_then(|()| {
+                self.context.validations.check_used(&terminating.map(|it| it.spec.port).collect())
+            });
         conditions.warn(UNSUPPORTED_FIELD, skipped.err().as_ref());
         if let Some(WorkloadState { name: Some(name), rollout_problem, .. }) = workload {
             let problem = rollout_problem.as_ref().map(|it| Problem::new("RolloutFailed", it));
@@ -147,9 +232,22 @@ impl<'a> ManagedGateway<'a> {
             );
             conditions.report(WORKLOAD, problem.as_ref(), &message);
         }
-        let listeners =
-            self.listeners.iter().map(|it| it.status(generation, unprogrammed.as_ref()));
-        GatewayStatus { addresses, conditions: conditions.list, listeners: listeners.collect() }
+        for set in &self.sets {
+            let status =
+                set.status(&self.listeners, self.rejection.as_ref(), unprogrammed.as_ref());
+            outputs.listener_set_statuses.insert(set.key.clone(), status);
+        }
+        let accepted = self
+            .sets
+            .iter()
+            .filter(|it| self.rejection.is_none() && it.is_accepted(&self.listeners));
+        let status = GatewayStatus {
+            addresses,
+            conditions: conditions.list,
+            listeners: own.iter().map(|it| it.status(generation, unprogrammed.as_ref())).collect(),
+            attached_listener_sets: i64::try_from(accepted.count()).ok().filter(|count| *count > 0),
+        };
+        outputs.gateway_statuses.insert(self.key.clone(), status);
     }
 
     fn check_names(&self) -> Result<(), Problem> {
@@ -234,29 +332,36 @@ pub(super) fn check_gateway(gateway: &Gateway) -> Result<(), Problem> {
 /// Checks the fields that restrict no access. The Gateway serves without them.
 pub(super) fn check_skipped_fields(gateway: &Gateway) -> Result<(), Problem> {
     let spec = &gateway.spec;
-    let is_set = |value: Option<&str>| value.is_some_and(|value| value != "None");
-    if is_set(spec.allowed_listeners.namespaces.from.as_deref()) {
-        return Err(Problem::unsupported(
-            "spec.allowedListeners has no effect, because ListenerSets are not supported: move \
-             their listeners to spec.listeners",
-        ));
-    }
-    if is_set(spec.default_scope.as_deref()) {
+    // An invalid filter admits no ListenerSet.
+    allowed_namespaces(spec, "")?;
+    if spec.default_scope.as_ref().is_some_and(|it| it != "None") {
         return Err(Problem::unsupported(
             "spec.defaultScope is not supported: name this Gateway in each route's parentRefs",
         ));
     }
-    check_fields("spec.allowedListeners", &spec.allowed_listeners.unknown)?;
-    // It applies only to backends with a BackendTLSPolicy, which get no requests.
-    check_fields("spec.tls.backend", &spec.tls.backend)?;
+    check_fields("spec.tls.backend", &spec.tls.backend.unknown)?;
     ignored_gateway_annotation(gateway.annotations())
         .map_or(Ok(()), |it| Err(Problem::unsupported(it)))
 }
 
-fn describe_rejected(listeners: &[Listener<'_>]) -> Problem {
-    let rejected = listeners.iter().filter_map(|listener| {
-        let message = &listener.rejection.as_ref()?.message;
-        Some(format!("the listener {} is rejected: {message}", quote(&listener.spec.name)))
+fn resolve_backend_certificate(
+    namespace: &str,
+    context: &mut ListenerContext<'_>,
+) -> Option<Result<ObjectName, Problem>> {
+    let reference = context.gateway.tls.backend.client_certificate_ref.as_ref()?;
+    let (from, level) = (
+        (RecordKind::Gateway.as_str(), namespace),
+        context.inputs.check_tls_level("client certificates"),
+    );
+    let (mut names, problem) =
+        context.certificates.resolve(from, std::slice::from_ref(reference), level.is_ok());
+    let problem = problem.map(|it| match it.reason {
+        INVALID_CERTIFICATE => it.with_reason("InvalidClientCertificateRef"),
+        _ => it,
     });
-    Problem::new("ListenersNotValid", rejected.collect::<Vec<_>>().join("; "))
+    problem.or(level.err()).map(Err).or_else(|| names.pop().map(Ok))
+}
+
+fn json_bytes(value: &impl serde::Serialize) -> usize {
+    serde_json::to_vec(value).map_or(MAX_RECORD_BYTES, |json| json.len())
 }

@@ -1,4 +1,4 @@
-//! Decides whether an object may refer to a Service or Secret in another namespace.
+//! Decides whether an object may refer to a Service, Secret or ConfigMap in another namespace.
 
 use std::collections::BTreeMap;
 
@@ -50,14 +50,13 @@ impl<'a> Grants<'a> {
     /// Checks a reference to `target`, whose kind belongs to the core API group.
     pub(super) fn check(
         &self,
-        (from_kind, from_namespace): (RecordKind, &str),
+        (from_kind, from_namespace): (&str, &str),
         kind: &str,
         target: &ObjectName,
     ) -> Result<(), Problem> {
         if target.namespace == from_namespace {
             return Ok(());
         }
-        let from_kind = from_kind.as_str();
         let targets = self.targets.get(&(from_namespace, from_kind, target.namespace.as_str()));
         let names = [Some(target.name.as_str()), None];
         let found = names.map(|name| targets.and_then(|it| it.get(&(kind, name))));

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use lictor_api::types::{
     attached_route::OverriddenEntry,
-    gateway_api::{ObjectName, Record, RecordKey},
+    gateway_api::{ObjectName, Record, RecordKey, TLS_LEVEL},
     kubernetes::PortProtocol,
     route_memory::OpenRouteLimit,
 };
@@ -18,14 +18,18 @@ use lictor_operator_base::{
 };
 
 use crate::{
-    objects::{BackendTlsPolicy, Gateway, GatewayClass, ReferenceGrant},
+    objects::{BackendTlsPolicy, Gateway, GatewayClass, ListenerSet, ReferenceGrant},
     policy::Policy,
+    problem::Problem,
     route::Route,
     workload::WorkloadState,
 };
 
 /// Objects by namespace and name. The namespace is empty for cluster-scoped objects.
 pub type ObjectMap<V> = BTreeMap<(String, String), V>;
+
+/// The records of Secrets or ConfigMaps. An error is the reason why the contents are invalid.
+pub type Documents = ObjectMap<Result<Arc<Record>, String>>;
 
 #[derive(Clone, Copy)]
 pub struct Inputs<'a> {
@@ -34,9 +38,11 @@ pub struct Inputs<'a> {
     /// The classes that the operator creates. Their Gateways keep working while they are absent.
     pub default_classes: &'a [String],
     pub gateways: &'a ObjectMap<Gateway>,
+    pub listener_sets: &'a ObjectMap<ListenerSet>,
     pub http_routes: &'a ObjectMap<Route>,
     pub grpc_routes: &'a ObjectMap<Route>,
     pub tcp_routes: &'a ObjectMap<Route>,
+    pub tls_routes: &'a ObjectMap<Route>,
     pub grants: &'a ObjectMap<ReferenceGrant>,
     pub tls_policies: &'a ObjectMap<BackendTlsPolicy>,
     pub access_policies: &'a ObjectMap<Policy>,
@@ -47,7 +53,10 @@ pub struct Inputs<'a> {
     /// The results of [`read_certificate`](super::read_certificate) for
     /// [`Outputs::secrets`](super::Outputs::secrets). A Secret that is absent here does not exist,
     /// or does not have the type `kubernetes.io/tls`.
-    pub certificates: &'a ObjectMap<Result<Arc<Record>, String>>,
+    pub certificates: &'a Documents,
+    /// The results of [`read_ca_bundle`](super::read_ca_bundle) for those
+    /// [`Outputs::config_maps`](super::Outputs::config_maps) that exist.
+    pub ca_bundles: &'a Documents,
     /// By Gateway. A new Gateway has no state yet.
     pub workloads: &'a ObjectMap<WorkloadState>,
     /// The reason why the servers cannot store records. No Gateway is programmed then.
@@ -58,6 +67,23 @@ pub struct Inputs<'a> {
     pub reserved_ports: &'a [u16],
     /// `None` if routes cannot attach to Services.
     pub service_conflicts: Option<&'a ServiceConflicts>,
+}
+
+impl<'a> Inputs<'a> {
+    pub(super) fn labels_of(self, namespace: &str) -> Option<&'a BTreeMap<String, String>> {
+        self.namespace_labels.get(&(String::new(), namespace.to_owned()))
+    }
+
+    /// Fails if the servers cannot store `feature`, which is a noun in the plural.
+    pub(super) fn check_tls_level(self, feature: &str) -> Result<(), Problem> {
+        if self.feature_level >= TLS_LEVEL {
+            return Ok(());
+        }
+        Err(Problem::new(
+            "Pending",
+            format!("{feature} need newer lictor servers: upgrade all of them"),
+        ))
+    }
 }
 
 /// By route and parent Service.

@@ -1,8 +1,8 @@
 //! Translates the objects of the Kubernetes Gateway API into server records, workloads and
 //! statuses. Performs no I/O.
 //!
-//! INVARIANT: a record refers to another namespace's Service or Secret only if a ReferenceGrant
-//! allows it. The exception is a route that only the pods of its own namespace follow.
+//! INVARIANT: a record refers to another namespace's Service, Secret or ConfigMap only if a
+//! ReferenceGrant allows it. The exception is a route that only the pods of its own namespace follow.
 
 #![forbid(unsafe_code)]
 
@@ -10,8 +10,10 @@ mod addresses;
 mod attach;
 mod backend_tls;
 mod backends;
+mod ca_bundles;
 mod certificate;
 mod class;
+mod client_validation;
 mod clients;
 mod conditions;
 pub mod edits;
@@ -20,7 +22,9 @@ mod grants;
 mod hostnames;
 mod inputs;
 mod listener;
+mod listener_set;
 mod names;
+mod namespaces;
 pub mod objects;
 mod outputs;
 mod policy;
@@ -35,15 +39,17 @@ mod translate;
 mod workload;
 
 pub use self::{
+    ca_bundles::read_ca_bundle,
     certificate::read_certificate,
-    inputs::{BackendService, Inputs, ObjectMap, RouteConflicts, ServiceConflicts},
+    inputs::{BackendService, Documents, Inputs, ObjectMap, RouteConflicts, ServiceConflicts},
     names::requested_name,
     outputs::{BackendUse, Outputs},
     policy::Policy,
-    retired::retired_statuses,
+    retired::{ServedObjects, retired_statuses},
     route::Route,
     status::{
-        class_status_update, gateway_status_update, policy_status_update, route_status_update,
+        class_status_update, gateway_status_update, listener_set_status_update,
+        policy_status_update, route_status_update, tls_policy_status_update,
     },
     translate::translate,
     workload::{WorkloadProblem, WorkloadSpec, WorkloadState},

@@ -1,19 +1,27 @@
-//! One listener of a Gateway, with the routes that have attached to it.
+//! One listener of a Gateway or a ListenerSet, with the routes that have attached to it.
 
 mod allowed_routes;
 mod certificates;
 mod checks;
 
-use lictor_api::types::gateway_api::{ListenerProtocol, ListenerRecord, RecordKey, RecordKind};
+use std::collections::BTreeMap;
 
-pub(super) use self::certificates::Certificates;
+use lictor_api::types::gateway_api::{ListenerProtocol, ListenerRecord, RecordKey, RecordKind};
+use lictor_validation::quote;
+
 use self::{
     allowed_routes::RouteFilter,
-    checks::{check_binding, check_settings, find_conflict, find_overlap, parse_protocol},
+    checks::{check_binding, check_settings, find_overlap, parse_protocol},
+};
+pub(super) use self::{
+    certificates::{Certificates, INVALID as INVALID_CERTIFICATE, Referrer},
+    checks::find_conflict,
 };
 use crate::{
+    client_validation::ClientValidations,
     conditions::{ACCEPTED, CONFLICTED, Conditions, OVERLAPPING_TLS, PROGRAMMED, RESOLVED_REFS},
     hostnames::HostClaims,
+    inputs::Inputs,
     objects::{GatewaySpec, ListenerSpec, ListenerStatus},
     problem::Problem,
     route::Route,
@@ -21,6 +29,7 @@ use crate::{
 
 pub(super) struct Listener<'a> {
     pub(super) spec: &'a ListenerSpec,
+    pub(super) protocol: Option<ListenerProtocol>,
     /// A listener that is rejected only for its settings has a record without certificates.
     pub(super) record: Option<ListenerRecord>,
     pub(super) filter: RouteFilter<'a>,
@@ -31,8 +40,16 @@ pub(super) struct Listener<'a> {
     attached_routes: i64,
     http_hosts: HostClaims<'a>,
     grpc_hosts: HostClaims<'a>,
-    /// The oldest TCPRoute, which gets all connections.
-    pub(super) tcp_route: Option<&'a RecordKey>,
+    /// The oldest TCPRoute or TLSRoute of each hostname, which gets all of its connections.
+    connection_routes: BTreeMap<&'a str, &'a RecordKey>,
+}
+
+/// What the listeners of one Gateway share.
+pub(super) struct ListenerContext<'a> {
+    pub(super) inputs: Inputs<'a>,
+    pub(super) gateway: &'a GatewaySpec,
+    pub(super) certificates: Certificates<'a>,
+    pub(super) validations: ClientValidations<'a>,
 }
 
 /// Fails if the listener is rejected.
@@ -47,25 +64,39 @@ pub(super) fn check_listener(
 }
 
 impl<'a> Listener<'a> {
+    /// `name` is that of the record, and unique in the Gateway. `owner` has the listener.
     pub(super) fn new(
-        spec: &'a ListenerSpec,
-        (namespace, gateway): (&'a str, &GatewaySpec),
-        reserved_ports: &[u16],
-        certificates: &mut Certificates<'_>,
+        (spec, name): (&'a ListenerSpec, String),
+        owner: Referrer<'a>,
+        conflict: Option<Problem>,
+        context: &mut ListenerContext<'a>,
     ) -> Self {
-        let conflict = find_conflict(spec, &gateway.listeners);
-        let binding = check_binding(spec, reserved_ports).ok().filter(|_| conflict.is_none());
-        let rejection = check_listener(spec, gateway, reserved_ports).err();
+        let ListenerContext { inputs, gateway, certificates, validations } = context;
         let protocol = parse_protocol(spec);
-        let (names, of_certificates) = if protocol == Some(ListenerProtocol::Https) {
+        let binding = check_binding(spec, inputs.reserved_ports).and_then(|(port, protocol)| {
+            conflict.clone().map_or(Ok(()), Err)?;
+            if protocol.has_server_name() && !protocol.is_http() {
+                inputs.check_tls_level("TLS listeners")?;
+            }
+            Ok((port, protocol))
+        });
+        let terminates_tls = protocol.is_some_and(ListenerProtocol::terminates_tls);
+        let client_cas = validations.cas_of(spec.port).filter(|_| terminates_tls);
+        let rejection = binding.as_ref().err().cloned().or_else(|| {
+            let of_cas = || {
+                client_cas.map(|it| it.check().and(inputs.check_tls_level("client certificates")))
+            };
+            check_settings(spec, &gateway.tls.frontend).err().or_else(|| of_cas()?.err())
+        });
+        let (names, of_certificates) = if terminates_tls {
             let references = spec.tls.as_ref().map(|tls| tls.certificate_refs.as_slice());
-            certificates.resolve(references.unwrap_or_default(), rejection.is_none())
+            certificates.resolve(owner, references.unwrap_or_default(), rejection.is_none())
         } else {
             (Vec::new(), None)
         };
-        let (filter, of_filter) = RouteFilter::new(&spec.allowed_routes, protocol, namespace);
-        let record = binding.map(|(port, protocol)| ListenerRecord {
-            name: spec.name.clone(),
+        let (filter, of_filter) = RouteFilter::new(&spec.allowed_routes, protocol, owner.1);
+        let record = binding.ok().map(|(port, protocol)| ListenerRecord {
+            name,
             port,
             protocol,
             hostname: spec.hostname.clone(),
@@ -74,23 +105,30 @@ impl<'a> Listener<'a> {
         });
         Self {
             spec,
+            protocol,
             record,
             filter,
             rejection,
             conflict,
-            overlap: find_overlap(spec, &gateway.listeners),
-            unresolved: of_certificates.or(of_filter),
+            overlap: None,
+            unresolved: of_certificates.or_else(|| client_cas?.unresolved.clone()).or(of_filter),
             attached_routes: 0,
             http_hosts: HostClaims::default(),
             grpc_hosts: HostClaims::default(),
-            tcp_route: None,
+            connection_routes: BTreeMap::new(),
         }
+    }
+
+    /// Compares the hostnames of all listeners of a Gateway.
+    pub(super) fn mark_overlaps(all: &mut [Self]) {
+        let specs = Vec::from_iter(all.iter().map(|it| it.spec));
+        all.iter_mut().for_each(|it| it.overlap = find_overlap(it.spec, &specs));
     }
 
     /// Returns whether the listener is accepted and has a certificate if it needs one.
     pub(super) fn can_serve(&self) -> bool {
         let is_complete = |record: &ListenerRecord| {
-            record.protocol != ListenerProtocol::Https || !record.certificates.is_empty()
+            !record.protocol.terminates_tls() || !record.certificates.is_empty()
         };
         self.rejection.is_none() && self.record.as_ref().is_some_and(is_complete)
     }
@@ -109,21 +147,29 @@ impl<'a> Listener<'a> {
         hostnames.iter().find_map(|hostname| others.owner(hostname))
     }
 
+    /// Returns an older TCPRoute or TLSRoute that takes connections from `route`. `hostnames` are as
+    /// in an attachment.
+    pub(super) fn older_route(
+        &self,
+        route: &RecordKey,
+        hostnames: &[&str],
+    ) -> Option<&'a RecordKey> {
+        let inherited = hostnames.is_empty().then_some(self.spec.hostname.as_str());
+        let hostnames = hostnames.iter().copied().chain(inherited);
+        hostnames.filter_map(|it| self.connection_routes.get(it).copied()).find(|it| *it != route)
+    }
+
     /// Routes must attach oldest first. `hostnames` are as in an attachment.
     pub(super) fn attach(&mut self, route: &'a Route, hostnames: &[&'a str]) {
         self.attached_routes += i64::from(route.rejection.is_none());
         let spec = self.spec;
-        let claims = match route.key.kind {
-            RecordKind::HttpRoute => &mut self.http_hosts,
-            RecordKind::GrpcRoute => &mut self.grpc_hosts,
-            _ => {
-                self.tcp_route = self.tcp_route.or(Some(&route.key));
-                return;
-            }
-        };
         let inherited = hostnames.is_empty().then_some(spec.hostname.as_str());
         for hostname in hostnames.iter().copied().chain(inherited) {
-            claims.claim(hostname, &route.key);
+            match route.key.kind {
+                RecordKind::HttpRoute => self.http_hosts.claim(hostname, &route.key),
+                RecordKind::GrpcRoute => self.grpc_hosts.claim(hostname, &route.key),
+                _ => drop(self.connection_routes.entry(hostname).or_insert(&route.key)),
+            }
         }
     }
 
@@ -139,7 +185,7 @@ impl<'a> Listener<'a> {
             })
         } else {
             let cause = self.rejection.as_ref().or(self.unresolved.as_ref());
-            cause.map(|it| it.clone().with_reason("Invalid"))
+            self.conflict.clone().or(cause.map(|it| it.clone().with_reason("Invalid")))
         };
         let mut conditions = Conditions::new(generation);
         conditions.report(ACCEPTED, self.rejection.as_ref(), "the listener is accepted");
@@ -154,4 +200,15 @@ impl<'a> Listener<'a> {
             conditions: conditions.list,
         }
     }
+}
+
+/// Describes the listeners that do not serve.
+pub(super) fn describe_invalid<'a>(
+    listeners: impl IntoIterator<Item = &'a Listener<'a>>,
+) -> Problem {
+    let invalid = listeners.into_iter().filter(|it| !it.can_serve()).filter_map(|listener| {
+        let message = &listener.rejection.as_ref().or(listener.unresolved.as_ref())?.message;
+        Some(format!("the listener {} is rejected: {message}", quote(&listener.spec.name)))
+    });
+    Problem::new("ListenersNotValid", invalid.collect::<Vec<_>>().join("; "))
 }

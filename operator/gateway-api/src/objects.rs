@@ -8,6 +8,7 @@ mod fields;
 mod gateway;
 mod route;
 mod status;
+mod tls;
 
 use std::borrow::Cow;
 
@@ -18,16 +19,18 @@ use kube::{
 use lictor_operator_base::contract::GATEWAY_CONTROLLER;
 use serde::{Deserialize, Serialize};
 
-pub use self::{access_policy::*, fields::*, gateway::*, route::*, status::*};
+pub use self::{access_policy::*, fields::*, gateway::*, route::*, status::*, tls::*};
 
 pub type GatewayClass = Object<GatewayClassSpec, GatewayClassStatus>;
 pub type Gateway = Object<GatewaySpec, GatewayStatus>;
 pub type ReferenceGrant = Object<GrantSpec, Fields>;
-pub type BackendTlsPolicy = Object<PolicySpec, Fields>;
+pub type ListenerSet = Object<ListenerSetSpec, ListenerSetStatus>;
+pub type BackendTlsPolicy = Object<TlsPolicySpec, AncestorsStatus>;
 pub type GatewayAccessPolicy = Object<AccessPolicySpec, PolicyStatus>;
 pub type HttpRoute = Object<RouteSpec<HttpMatch>, RouteStatus>;
 pub type GrpcRoute = Object<RouteSpec<GrpcMatch>, RouteStatus>;
 pub type TcpRoute = Object<RouteSpec<Fields>, RouteStatus>;
+pub type TlsRoute = TcpRoute;
 
 /// Like [`kube::core::Object`], but comparable, and with an optional `spec`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -13,21 +13,21 @@ use lictor_api::{
     mesh::v1,
     names::fold,
     types::gateway_api::{
-        Encoded, ListenerProtocol, ObjectName, POLICIES_LEVEL, PolicyRecord, Record, RecordKey,
-        RecordKind, RouteRecord,
+        Encoded, ObjectName, POLICIES_LEVEL, PolicyRecord, Record, RecordKey, RecordKind,
+        RouteRecord,
     },
 };
 use lictor_validation::quote;
 
 use crate::{
-    backend_tls::TlsBackends,
-    backends::resolve,
+    backend_tls::{PolicyKey, PolicyUses, TlsPolicies},
+    backends::{BackendResolver, TlsUse},
     conditions::{ACCEPTED, Conditions, RESOLVED_REFS},
     gateway::ManagedGateway,
     grants::Grants,
     inputs::Inputs,
     names::object_name,
-    objects::{AccessTarget, PolicyStatus},
+    objects::{AccessTarget, LISTENER_SET, PolicyStatus},
     outputs::{BackendUse, Outputs},
     policy::Policy,
     problem::Problem,
@@ -40,25 +40,27 @@ const TARGET_NOT_FOUND: &str = "TargetNotFound";
 /// The namespace, kind and name of an object.
 type TargetKey<'a> = (&'a str, &'a str, &'a str);
 
-pub(super) struct Protector<'a> {
+pub(super) struct Protector<'a, 'r> {
     inputs: Inputs<'a>,
     grants: &'a Grants<'a>,
-    tls_backends: &'a TlsBackends<'a>,
+    tls_policies: &'r TlsPolicies<'a>,
     by_target: BTreeMap<TargetKey<'a>, Vec<(&'a Policy, &'a AccessTarget)>>,
     /// The objects that a Gateway of this controller serves.
     served: BTreeSet<TargetKey<'a>>,
     /// The first problem between each policy and one of its targets.
     mismatches: BTreeMap<&'a RecordKey, Problem>,
     /// By the name of the record, which is that of a policy or derived from one or from a route.
-    records: BTreeMap<ObjectName, Resolved>,
+    records: BTreeMap<ObjectName, Resolved<'a>>,
 }
 
-struct Resolved {
+struct Resolved<'a> {
     record: PolicyRecord,
     /// The record denies everything if this is set.
     problem: Option<Problem>,
     owner: ObjectReference,
     gateways: BTreeSet<ObjectName>,
+    /// The BackendTLSPolicies that concern the authorization service.
+    tls_policies: BTreeSet<PolicyKey<'a>>,
 }
 
 /// A listener, or a rule of a route.
@@ -67,15 +69,15 @@ struct Section<'s> {
     is_tcp: bool,
 }
 
-impl<'a> Protector<'a> {
+impl<'a, 'r> Protector<'a, 'r> {
     pub(super) fn new(
         inputs: Inputs<'a>,
         grants: &'a Grants<'a>,
-        tls_backends: &'a TlsBackends<'a>,
+        tls_policies: &'r TlsPolicies<'a>,
     ) -> Self {
         let (by_target, served, mismatches, records) = Default::default();
         let mut protector =
-            Self { inputs, grants, tls_backends, by_target, served, mismatches, records };
+            Self { inputs, grants, tls_policies, by_target, served, mismatches, records };
         for policy in inputs.access_policies.values() {
             for target in &policy.targets {
                 protector
@@ -94,14 +96,28 @@ impl<'a> Protector<'a> {
         protector
     }
 
-    pub(super) fn protect_gateway<'g: 'a>(&mut self, gateway: &mut ManagedGateway<'g>) {
+    /// A policy for the whole Gateway also covers the listeners of its ListenerSets.
+    pub(super) fn protect_gateway(&mut self, gateway: &mut ManagedGateway<'a>) {
+        let sections = |is_named: &dyn Fn(usize) -> bool| {
+            Vec::from_iter(gateway.listeners.iter().enumerate().map(|(position, listener)| {
+                Section {
+                    name: if is_named(position) { &listener.spec.name } else { "" },
+                    is_tcp: listener.protocol.is_some_and(|it| !it.is_http()),
+                }
+            }))
+        };
         let key = (gateway.key.0.as_str(), RecordKind::Gateway.as_str(), gateway.key.1.as_str());
         self.served.insert(key);
-        let sections = Vec::from_iter(gateway.listeners.iter().map(|listener| Section {
-            name: &listener.spec.name,
-            is_tcp: listener.record.as_ref().is_some_and(|it| it.protocol == ListenerProtocol::Tcp),
-        }));
-        let policies = self.find_policies(key, &sections);
+        let own = gateway.own_listeners();
+        let mut policies = self.find_policies(key, &sections(&|at| own.contains(&at)));
+        let named = sections(&|_| true);
+        for set in &gateway.sets {
+            let Ok(own) = set.listeners.clone() else { continue };
+            let key = (set.key.0.as_str(), LISTENER_SET, set.key.1.as_str());
+            self.served.insert(key);
+            let of_set = self.find_policies(key, &named[own.clone()]);
+            policies[own].iter_mut().zip(of_set).for_each(|(all, added)| all.extend(added));
+        }
         for (listener, names) in gateway.listeners.iter_mut().zip(policies) {
             self.mark_used(&names, [&gateway.name]);
             if !names.is_empty() && self.has_old_servers() {
@@ -122,7 +138,7 @@ impl<'a> Protector<'a> {
     ) -> Option<Problem> {
         let RecordKey { kind, name: ObjectName { namespace, name } } = &route.key;
         let (key, is_tcp) =
-            ((namespace.as_str(), kind.as_str(), name.as_str()), *kind == RecordKind::TcpRoute);
+            ((namespace.as_str(), kind.as_str(), name.as_str()), kind.routes_connections());
         let sections =
             Vec::from_iter(route.rules.iter().map(|it| Section { name: &it.name, is_tcp }));
         let mut policies = vec![Vec::new(); sections.len()];
@@ -155,13 +171,16 @@ impl<'a> Protector<'a> {
         first_problem
     }
 
-    pub(super) fn finish(self, outputs: &mut Outputs) {
+    pub(super) fn finish(self, tls_uses: &mut PolicyUses<'a>, outputs: &mut Outputs) {
         for (key, policy) in self.inputs.access_policies {
             outputs.policy_statuses.insert(key.clone(), self.status(policy));
         }
         let is_stored = !self.has_old_servers();
         let used = self.records.into_iter().filter(|(_, it)| is_stored && !it.gateways.is_empty());
-        for (name, Resolved { record, owner, gateways, .. }) in used {
+        for (name, Resolved { record, owner, gateways, tls_policies, .. }) in used {
+            for policy in tls_policies {
+                tls_uses.entry(policy).or_default().extend(gateways.iter().cloned());
+            }
             outputs.backend_uses.extend(record.authorizer.iter().map(|backend| BackendUse {
                 route: owner.clone(),
                 gateways: gateways.iter().cloned().collect(),
@@ -184,19 +203,18 @@ impl<'a> Protector<'a> {
         owner: ObjectReference,
         rules: Result<&AccessRules, &Problem>,
     ) {
+        let mut resolver = BackendResolver::new(
+            self.inputs,
+            Some(self.grants),
+            self.tls_policies,
+            TlsUse::Applied,
+        );
         let resolved =
             rules.map_err(Problem::clone).and_then(|AccessRules { template, authorizer }| {
                 let authorizer = authorizer.as_ref().map(|(backend, is_grpc)| {
                     let traffic =
                         if *is_grpc { RecordKind::GrpcRoute } else { RecordKind::HttpRoute };
-                    resolve(
-                        from,
-                        traffic,
-                        backend,
-                        self.inputs.services,
-                        Some(self.grants),
-                        self.tls_backends,
-                    )
+                    resolver.resolve(from, traffic, backend)
                 });
                 Ok(PolicyRecord { authorizer: authorizer.transpose()?, ..template.clone() })
             });
@@ -205,7 +223,16 @@ impl<'a> Protector<'a> {
             rules: Encoded(v1::AccessPolicy { problem, ..<_>::default() }),
             ..<_>::default()
         });
-        self.records.insert(name, Resolved { record, problem, owner, gateways: BTreeSet::new() });
+        self.records.insert(
+            name,
+            Resolved {
+                record,
+                problem,
+                owner,
+                gateways: BTreeSet::new(),
+                tls_policies: resolver.concerned,
+            },
+        );
     }
 
     /// Returns the names of the records for each section. A policy for an unknown section denies

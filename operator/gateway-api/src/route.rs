@@ -6,6 +6,7 @@ mod actions;
 mod backend;
 mod filters;
 mod matches;
+mod mirrors;
 mod optional;
 mod rule;
 
@@ -25,11 +26,12 @@ use crate::{
     names::object_name,
     objects::{
         GrpcRoute, HttpRoute, Object, ParentReference, RouteSpec, RouteStatus, RuleSpec, TcpRoute,
+        TlsRoute,
     },
     problem::{Problem, check_fields},
 };
 
-/// An HTTPRoute, GRPCRoute or TCPRoute.
+/// An HTTPRoute, GRPCRoute, TCPRoute or TLSRoute.
 #[derive(Debug, PartialEq)]
 pub struct Route {
     pub(super) key: RecordKey,
@@ -67,6 +69,20 @@ impl Route {
 
     pub fn from_tcp(route: TcpRoute) -> Self {
         Self::new(RecordKind::TcpRoute, route)
+    }
+
+    pub fn from_tls(route: TlsRoute) -> Self {
+        Self::new(RecordKind::TlsRoute, route)
+    }
+
+    /// Returns the valid references to backends and mirrors.
+    pub(super) fn backends(&self) -> impl Iterator<Item = &Backend> {
+        self.rules.iter().flat_map(|rule| {
+            rule.backends
+                .iter()
+                .flatten()
+                .chain(rule.mirrors.iter().flatten().map(|it| &it.backend))
+        })
     }
 
     pub fn resource_version(&self) -> Option<&str> {

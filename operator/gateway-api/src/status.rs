@@ -7,13 +7,14 @@ use lictor_operator_base::contract::GATEWAY_CONTROLLER;
 
 use crate::{
     conditions::{
-        ACCEPTED, CONFLICTED, IGNORED_BY_CALLERS, INSECURE_CORS, NO_WEIGHTED_BACKEND,
-        OVERLAPPING_TLS, OVERRIDES_ENTRIES, PARTIALLY_INVALID, PROGRAMMED, RESOLVED_REFS,
-        UNSUPPORTED_FIELD, WORKLOAD,
+        ACCEPTED, CONFLICTED, IGNORED_BY_CALLERS, INSECURE_CORS, INSECURE_VALIDATION,
+        NO_WEIGHTED_BACKEND, OVERLAPPING_TLS, OVERRIDES_ENTRIES, PARTIALLY_INVALID, PROGRAMMED,
+        RESOLVED_REFS, UNSUPPORTED_FIELD, WORKLOAD,
     },
     objects::{
-        Condition, Gateway, GatewayClass, GatewayClassStatus, GatewayStatus, ListenerStatus,
-        PolicyStatus, RouteParentStatus, RouteStatus,
+        AncestorsStatus, BackendTlsPolicy, Condition, Gateway, GatewayClass, GatewayClassStatus,
+        GatewayStatus, ListenerSet, ListenerSetStatus, ListenerStatus, PolicyStatus,
+        RouteParentStatus, RouteStatus,
     },
     policy::Policy,
     route::Route,
@@ -22,10 +23,12 @@ use crate::{
 /// The limits of the CRDs. New entries beyond them are left out.
 const MAX_CONDITIONS: usize = 8;
 const MAX_PARENTS: usize = 32;
+const MAX_ANCESTORS: usize = 16;
 
 /// The types of conditions that this controller owns.
 const CLASS_TYPES: &[&str] = &[ACCEPTED];
-const GATEWAY_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, UNSUPPORTED_FIELD, WORKLOAD];
+const GATEWAY_TYPES: &[&str] =
+    &[ACCEPTED, PROGRAMMED, RESOLVED_REFS, INSECURE_VALIDATION, UNSUPPORTED_FIELD, WORKLOAD];
 const LISTENER_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS];
 const POLICY_TYPES: &[&str] = &[ACCEPTED, RESOLVED_REFS];
 const ROUTE_TYPES: &[&str] = &[
@@ -65,18 +68,45 @@ pub fn gateway_status_update(
 ) -> Option<GatewayStatus> {
     let absent = GatewayStatus::default();
     let current = gateway.status.as_ref().unwrap_or(&absent);
-    let merge_listener = |desired: &ListenerStatus| {
-        let known = current.listeners.iter().find(|it| it.name == desired.name);
-        let known = known.map(|it| it.conditions.as_slice()).unwrap_or_default();
-        let conditions = merge(known, &desired.conditions, LISTENER_TYPES, now);
-        ListenerStatus { conditions, ..desired.clone() }
-    };
     let merged = GatewayStatus {
         addresses: desired.addresses.clone(),
         conditions: merge(&current.conditions, &desired.conditions, GATEWAY_TYPES, now),
-        listeners: desired.listeners.iter().map(merge_listener).collect(),
+        listeners: merge_listeners(&current.listeners, &desired.listeners, now),
+        // Older CRDs prune the field, and a merge patch keeps an omitted one.
+        attached_listener_sets: desired
+            .attached_listener_sets
+            .or(current.attached_listener_sets.map(|_| 0)),
     };
     (merged != *current).then_some(merged)
+}
+
+/// Returns the whole status to write, or `None` if the set already has it.
+pub fn listener_set_status_update(
+    set: &ListenerSet,
+    desired: &ListenerSetStatus,
+    now: Timestamp,
+) -> Option<ListenerSetStatus> {
+    let absent = ListenerSetStatus::default();
+    let current = set.status.as_ref().unwrap_or(&absent);
+    let merged = ListenerSetStatus {
+        conditions: merge(&current.conditions, &desired.conditions, &[ACCEPTED, PROGRAMMED], now),
+        listeners: merge_listeners(&current.listeners, &desired.listeners, now),
+    };
+    (merged != *current).then_some(merged)
+}
+
+fn merge_listeners(
+    current: &[ListenerStatus],
+    desired: &[ListenerStatus],
+    now: Timestamp,
+) -> Vec<ListenerStatus> {
+    let merged = desired.iter().map(|desired| {
+        let known = current.iter().find(|it| it.name == desired.name);
+        let known = known.map(|it| it.conditions.as_slice()).unwrap_or_default();
+        let conditions = merge(known, &desired.conditions, LISTENER_TYPES, now);
+        ListenerStatus { conditions, ..desired.clone() }
+    });
+    merged.collect()
 }
 
 /// Returns the whole status to write, or `None` if the route already has it.
@@ -85,9 +115,31 @@ pub fn route_status_update(
     desired: &[RouteParentStatus],
     now: Timestamp,
 ) -> Option<RouteStatus> {
+    merge_parents(&route.status.parents, desired, MAX_PARENTS, now)
+        .map(|parents| RouteStatus { parents })
+}
+
+/// Returns the whole status to write, or `None` if the policy already has it.
+pub fn tls_policy_status_update(
+    policy: &BackendTlsPolicy,
+    desired: &[RouteParentStatus],
+    now: Timestamp,
+) -> Option<AncestorsStatus> {
+    let current = policy.status.iter().flat_map(|it| it.ancestors.iter().cloned().map(Into::into));
+    let merged = merge_parents(&Vec::from_iter(current), desired, MAX_ANCESTORS, now)?;
+    Some(AncestorsStatus { ancestors: merged.into_iter().map(Into::into).collect() })
+}
+
+/// Returns `None` if nothing changes.
+fn merge_parents(
+    known: &[RouteParentStatus],
+    desired: &[RouteParentStatus],
+    limit: usize,
+    now: Timestamp,
+) -> Option<Vec<RouteParentStatus>> {
     let mut missing: Vec<&RouteParentStatus> = desired.iter().collect();
     let mut parents = Vec::with_capacity(desired.len());
-    for current in &route.status.parents {
+    for current in known {
         if current.controller_name != GATEWAY_CONTROLLER {
             parents.push(current.clone());
         } else if let Some(at) = missing.iter().position(|it| it.parent_ref == current.parent_ref) {
@@ -101,8 +153,8 @@ pub fn route_status_update(
     for new in missing {
         parents.push(with_conditions(new, merge(&[], &new.conditions, ROUTE_TYPES, now)));
     }
-    parents.truncate(MAX_PARENTS);
-    (parents != route.status.parents).then_some(RouteStatus { parents })
+    parents.truncate(limit);
+    (parents != known).then_some(parents)
 }
 
 /// Returns the whole status to write, or `None` if the policy already has it.

@@ -13,17 +13,17 @@ mod statuses;
 use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::types::gateway_api::{
-    CertificateRecord, ListenerRecord, Record, RecordKey, RecordKind, RouteRecord,
+    CertificateRecord, ListenerRecord, Record, RecordKey, RecordKind, RecordUpdate, RouteRecord,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::{
-    BackendService, Inputs, ObjectMap, Outputs, Route, ServiceConflicts, WorkloadState,
+    BackendService, Documents, Inputs, ObjectMap, Outputs, Route, ServiceConflicts, WorkloadState,
     names::object_name,
     objects::{
-        BackendTlsPolicy, Condition, Gateway, GatewayClass, GatewayStatus, ReferenceGrant,
-        new_class,
+        BackendTlsPolicy, Condition, Gateway, GatewayClass, GatewayStatus, ListenerSet,
+        ReferenceGrant, new_class,
     },
     translate,
 };
@@ -38,15 +38,18 @@ struct Cluster {
     clock: i64,
     classes: ObjectMap<GatewayClass>,
     gateways: ObjectMap<Gateway>,
+    listener_sets: ObjectMap<ListenerSet>,
     http_routes: ObjectMap<Route>,
     grpc_routes: ObjectMap<Route>,
     tcp_routes: ObjectMap<Route>,
+    tls_routes: ObjectMap<Route>,
     grants: ObjectMap<ReferenceGrant>,
     tls_policies: ObjectMap<BackendTlsPolicy>,
     access_policies: ObjectMap<crate::Policy>,
     services: ObjectMap<BackendService>,
     namespace_labels: ObjectMap<BTreeMap<String, String>>,
-    certificates: ObjectMap<Result<Arc<Record>, String>>,
+    certificates: Documents,
+    ca_bundles: Documents,
     workloads: ObjectMap<WorkloadState>,
     server_problem: Option<&'static str>,
     has_old_servers: bool,
@@ -110,11 +113,13 @@ impl Cluster {
         let route = match kind {
             RecordKind::HttpRoute => Route::from_http(self.object(name, &spec)),
             RecordKind::GrpcRoute => Route::from_grpc(self.object(name, &spec)),
+            RecordKind::TlsRoute => Route::from_tls(self.object(name, &spec)),
             _ => Route::from_tcp(self.object(name, &spec)),
         };
         let routes = match kind {
             RecordKind::HttpRoute => &mut self.http_routes,
             RecordKind::GrpcRoute => &mut self.grpc_routes,
+            RecordKind::TlsRoute => &mut self.tls_routes,
             _ => &mut self.tcp_routes,
         };
         routes.insert(key(name), route);
@@ -132,6 +137,9 @@ impl Cluster {
             http_routes: &self.http_routes,
             grpc_routes: &self.grpc_routes,
             tcp_routes: &self.tcp_routes,
+            tls_routes: &self.tls_routes,
+            listener_sets: &self.listener_sets,
+            ca_bundles: &self.ca_bundles,
             grants: &self.grants,
             default_classes: &["lictor".to_owned()],
             tls_policies: &self.tls_policies,
@@ -175,6 +183,14 @@ fn describe(conditions: &[Condition], kind: &str) -> String {
 fn assert_condition(conditions: &[Condition], kind: &str, start: &str) {
     let found = describe(conditions, kind);
     assert!(found.starts_with(start), "{kind} is {found:?}, not {start:?}");
+}
+
+#[track_caller]
+fn assert_fits_old_servers(outputs: &Outputs) {
+    for (key, record) in outputs.records.clone() {
+        let update = RecordUpdate { key, digest: String::new(), record };
+        assert_eq!(update.feature_level(), None, "{}", update.key);
+    }
 }
 
 fn gateway_status<'a>(outputs: &'a Outputs, name: &str) -> &'a GatewayStatus {

@@ -3,7 +3,7 @@
 //! ```text
 //! discovery  watches each kind once its CRD exists, and creates the GatewayClasses
 //! view       caches the watched objects
-//! secrets    reads the certificates that listeners use
+//! documents  reads the Secrets and ConfigMaps that Gateways use
 //! records    stores gateways, routes and certificates on the servers
 //! workloads  runs a Deployment, Service and ServiceAccount for each Gateway
 //! statuses   writes the statuses
@@ -13,7 +13,7 @@
 //! retire     cleans up after the feature is turned off or uninstalled
 //! ```
 //!
-//! If only routes on Services are enabled, no Gateway, Secret or workload is read.
+//! If only routes on Services are enabled, no Gateway, Secret, ConfigMap or workload is read.
 //!
 //! INVARIANTS: nothing is written or removed before every kind has been listed. A backend's
 //! endpoints are stored before the first route to it, and removed after the last. A status is
@@ -22,19 +22,21 @@
 mod conflicts;
 mod denials;
 mod discovery;
+mod documents;
 mod jwt_providers;
 mod records;
 mod report;
 mod retire;
-mod secrets;
 mod statuses;
 mod view;
 mod workloads;
 
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use lictor_gateway_api::{
-    Inputs, ObjectMap, Outputs, ServiceConflicts, WorkloadSpec, WorkloadState, translate,
+    Inputs, ObjectMap, Outputs, ServiceConflicts, WorkloadSpec, WorkloadState, read_ca_bundle,
+    read_certificate, translate,
 };
 use lictor_injection::gateway::reserved_ports;
 use lictor_operator_base::config::GatewayApi;
@@ -44,7 +46,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use self::{records::RecordWriter, secrets::Certificates, view::SharedView};
+use self::{documents::DocumentReader, records::RecordWriter, view::SharedView};
 pub use self::{
     records::clear,
     retire::{ALL_KINDS, retire_statuses},
@@ -73,8 +75,8 @@ type Published = Option<Arc<Outputs>>;
 enum PassError {
     #[error(transparent)]
     Servers(#[from] ServersError),
-    #[error("failed to read the Secret of a listener")]
-    Secret(#[from] kube::Error),
+    #[error("failed to read a Secret or a ConfigMap of a Gateway")]
+    Document(#[from] kube::Error),
 }
 
 /// Starts the controller. If the Gateway API is disabled, only cleans up after an earlier use.
@@ -126,7 +128,8 @@ pub(super) fn start<S: Servers>(
             view: &view,
             routes: &routes,
             writer: RecordWriter::new(&context.servers, &context.config),
-            certificates: Certificates::default(),
+            certificates: DocumentReader::new(|it| &mut it.secrets, read_certificate),
+            ca_bundles: DocumentReader::new(|it| &mut it.config_maps, read_ca_bundle),
             backends: BTreeSet::new(),
             server_problem: None,
             workloads,
@@ -143,7 +146,8 @@ struct Controller<'a, S> {
     view: &'a SharedView,
     routes: &'a RouteControllerHandle,
     writer: RecordWriter<'a, S>,
-    certificates: Certificates,
+    certificates: DocumentReader<Secret>,
+    ca_bundles: DocumentReader<ConfigMap>,
     /// The Services that the stored routes may refer to.
     backends: BTreeSet<Key>,
     server_problem: Option<&'static str>,
@@ -203,7 +207,10 @@ impl<S: Servers> Controller<'_, S> {
         let is_unsupported = reloaded.as_ref().is_err_and(ServersError::is_unsupported);
         self.server_problem = is_unsupported.then_some(OLD_SERVERS);
         let mut outputs = self.translate();
-        while self.certificates.refresh(&self.context.client, self.view, &outputs.secrets).await? {
+        let (client, view) = (&self.context.client, self.view);
+        while self.certificates.refresh(client, view, &outputs.secrets).await?
+            | self.ca_bundles.refresh(client, view, &outputs.config_maps).await?
+        {
             outputs = self.translate();
         }
         let (records, wanted) =
@@ -244,9 +251,11 @@ impl<S: Servers> Controller<'_, S> {
             classes: &view.classes.known,
             default_classes: &self.context.config.gateway_api.class_names,
             gateways: &view.gateways.known,
+            listener_sets: &view.listener_sets.known,
             http_routes: &view.http_routes.known,
             grpc_routes: &view.grpc_routes.known,
             tcp_routes: &view.tcp_routes.known,
+            tls_routes: &view.tls_routes.known,
             grants: &view.grants.known,
             tls_policies: &view.tls_policies.known,
             access_policies: &view.access_policies.known,
@@ -254,6 +263,7 @@ impl<S: Servers> Controller<'_, S> {
             services: &view.services.known,
             namespace_labels: &view.namespace_labels.known,
             certificates: &self.certificates.contents,
+            ca_bundles: &self.ca_bundles.contents,
             workloads: workloads.as_ref().unwrap_or(&no_workloads),
             server_problem: self.server_problem,
             feature_level: *self.context.feature_level.borrow(),

@@ -39,6 +39,7 @@ pub(super) fn admit(
             review_gateway(decode(both)?, &reserved_ports(config), |it| invalid_setting(it, config))
         }
         (GROUP, "TCPRoute") => review_route(decode(both)?.map(Route::from_tcp)),
+        (GROUP, "TLSRoute") => review_route(decode(both)?.map(Route::from_tls)),
         ("", "Service") | ("apps", "Deployment") => Err(find_takeover(both)?),
         _ => return None,
     };

@@ -129,12 +129,17 @@ impl Policy {
 impl SelectedPolicies<'_> {
     /// Checks a TCP connection. It counts as one request.
     pub fn admit_connection(&self, client: IpAddr) -> Result<(), Outcome> {
+        self.check_connection(client)?;
+        self.charge(client).map_err(|refusal| refusal.outcome)
+    }
+
+    /// Checks a TCP connection without counting it.
+    pub fn check_connection(&self, client: IpAddr) -> Result<(), Outcome> {
         if let Some(policy) = self.policies.iter().find(|it| it.authorizer.is_some()) {
             let reason = describe_problem(&policy.id, "external authorization needs HTTP");
             return Err(Outcome::because(Class::InvalidRoute, reason));
         }
-        self.check_networks(client)?;
-        self.charge(client).map_err(|refusal| refusal.outcome)
+        self.check_networks(client)
     }
 
     /// Applies the rules that need no other service.

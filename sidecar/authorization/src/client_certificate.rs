@@ -6,6 +6,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use http::HeaderValue;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use rustls_pki_types::CertificateDer;
+use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate};
 
 use super::Caller;
 
@@ -14,25 +15,56 @@ const BYTES_PER_PEM_LINE: usize = 48;
 const ESCAPED_IN_PEM: &AsciiSet = &CONTROLS.add(b' ').add(b'+').add(b'/').add(b'=');
 /// Characters with which a subject could imitate another field of the header.
 const ESCAPED_IN_SUBJECT: &AsciiSet = &CONTROLS.add(b'"').add(b'\\').add(b';');
+/// A name has no quotes, so a comma would start the element of another client.
+const ESCAPED_IN_NAME: &AsciiSet = &ESCAPED_IN_SUBJECT.add(b',').add(b'=').add(b' ');
 
 /// Returns the header value for a caller that presented `chain`, leaf first. Returns `None` if the
 /// chain is empty or its leaf cannot be parsed.
 pub fn header_value(caller: &Caller, chain: &[CertificateDer<'static>]) -> Option<HeaderValue> {
     let leaf = chain.first()?;
-    let (_, parsed) = x509_parser::parse_x509_certificate(leaf).ok()?;
-    let subject = parsed.subject().to_string();
-    let subject = utf8_percent_encode(&subject, ESCAPED_IN_SUBJECT);
-    let hash = digest(&SHA256, leaf);
-    let hash = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();
+    let (_, parsed) = parse_x509_certificate(leaf).ok()?;
     let certificates: Vec<String> = chain.iter().map(|der| url_encoded_pem(der)).collect();
     let value = format!(
-        "By={};Hash={hash};Cert=\"{}\";Chain=\"{}\";Subject=\"{subject}\";URI={}",
+        "By={};Hash={};Cert=\"{}\";Chain=\"{}\";Subject=\"{}\";URI={}",
         caller.local_id,
+        hash(leaf),
         certificates.first()?,
         certificates.concat(),
+        subject(&parsed),
         caller.id,
     );
     HeaderValue::try_from(value).ok()
+}
+
+/// Returns the header value for a gateway's client, or `None` if `leaf` cannot be parsed.
+pub fn public_header_value(leaf: &CertificateDer<'_>) -> Option<HeaderValue> {
+    let (_, parsed) = parse_x509_certificate(leaf).ok()?;
+    let (pem, subject) = (url_encoded_pem(leaf), subject(&parsed));
+    let mut fields = vec![format!("Hash={};Cert=\"{pem}\";Subject=\"{subject}\"", hash(leaf))];
+    for name in
+        parsed.subject_alternative_name().ok()?.iter().flat_map(|it| &it.value.general_names)
+    {
+        let (field, name) = match name {
+            GeneralName::URI(uri) => ("URI", uri),
+            GeneralName::DNSName(name) => ("DNS", name),
+            _ => continue,
+        };
+        fields.push(format!("{field}={}", utf8_percent_encode(name, ESCAPED_IN_NAME)));
+    }
+    HeaderValue::try_from(fields.join(";")).ok()
+}
+
+fn hash(der: &[u8]) -> String {
+    digest(&SHA256, der)
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect::<Vec<_>>()
+        .concat()
+}
+
+fn subject(certificate: &X509Certificate<'_>) -> String {
+    utf8_percent_encode(&certificate.subject().to_string(), ESCAPED_IN_SUBJECT).to_string()
 }
 
 fn url_encoded_pem(der: &[u8]) -> String {

@@ -17,7 +17,7 @@
 //!
 //! This is a separate crate so that it can have its own optimization profile. Generic and `async`
 //! functions are compiled in the crate that uses them. [`Bidirectional`] therefore implements
-//! `Future` only for the sidecar's six pairs of stream types, and `poll` is neither generic nor
+//! `Future` only for the sidecar's eight pairs of stream types, and `poll` is neither generic nor
 //! inlined.
 #![forbid(unsafe_code)]
 
@@ -34,7 +34,7 @@ mod tls;
 
 pub use limit::{limit_memory, memory_limit};
 pub use lost_peer::LostPeerDetector;
-pub use origin_tls::OriginTlsStream;
+pub use origin_tls::{Carrier, OriginTlsStream};
 pub use public_tls::{PublicTlsConfig, PublicTlsStream, ServerNameMask};
 pub use stalls::{
     CONNECTION_BYTES, Group, MemoryPressure, OpenConnectionGuard, StalledConnectionGuard, Work,
@@ -162,6 +162,26 @@ impl Future for Bidirectional<'_, PublicTlsStream, TlsStream> {
 
 /// Copies a gateway's connection, from a TLS client to a backend without a sidecar.
 impl Future for Bidirectional<'_, PublicTlsStream, TcpStream> {
+    type Output = io::Result<()>;
+
+    #[inline(never)]
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        poll_both_directions(self.get_mut(), cx)
+    }
+}
+
+/// Copies a gateway's connection, from a client without TLS to a TLS backend.
+impl Future for Bidirectional<'_, TcpStream, OriginTlsStream> {
+    type Output = io::Result<()>;
+
+    #[inline(never)]
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        poll_both_directions(self.get_mut(), cx)
+    }
+}
+
+/// Copies a gateway's connection, from a TLS client to a TLS backend.
+impl Future for Bidirectional<'_, PublicTlsStream, OriginTlsStream> {
     type Output = io::Result<()>;
 
     #[inline(never)]

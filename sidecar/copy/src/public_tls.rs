@@ -14,6 +14,7 @@ use std::{
 use rustls::{
     ServerConfig,
     crypto::CryptoProvider,
+    pki_types::CertificateDer,
     server::{Acceptor, NoServerSessionStorage, ProducesTickets},
 };
 use tokio::{
@@ -67,6 +68,7 @@ struct LimitedSocket {
     bytes_without_data: usize,
     /// `None` after the handshake.
     mask: Option<Box<ServerNameMask>>,
+    has_masked_name: bool,
 }
 
 impl PublicTlsStream {
@@ -75,7 +77,8 @@ impl PublicTlsStream {
     /// # Errors
     /// The connection failed, or either side rejected the handshake.
     pub async fn accept(tcp: TcpStream, config: &PublicTlsConfig) -> io::Result<Box<Self>> {
-        let socket = LimitedSocket { tcp, bytes_without_data: 0, mask: Some(Box::default()) };
+        let mask = Some(Box::default());
+        let socket = LimitedSocket { tcp, bytes_without_data: 0, mask, has_masked_name: false };
         let handshake = {
             let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
             let (config, name) = match hello.io.mask.as_ref().and_then(|it| it.original_name()) {
@@ -90,12 +93,24 @@ impl PublicTlsStream {
         };
         let mut stream = Box::new(Self(handshake.await?));
         let socket = stream.0.get_mut().0;
-        (socket.bytes_without_data, socket.mask) = (0, None);
+        socket.has_masked_name = socket.mask.take().is_some_and(|it| it.original_name().is_some());
+        socket.bytes_without_data = 0;
         Ok(stream)
     }
 
     pub fn tcp(&self) -> &TcpStream {
         &self.0.get_ref().0.tcp
+    }
+
+    /// Returns the server name in lower case, if the client has sent a valid one.
+    pub fn server_name(&self) -> Option<&str> {
+        let (socket, connection) = self.0.get_ref();
+        connection.server_name().filter(|_| !socket.has_masked_name)
+    }
+
+    /// Returns the client's certificates, leaf first. The client holds the leaf's private key.
+    pub fn client_chain(&self) -> &[CertificateDer<'static>] {
+        self.0.get_ref().1.peer_certificates().unwrap_or_default()
     }
 }
 

@@ -27,7 +27,7 @@ use crate::{
     pool::UpstreamBody,
     record::RequestRecord,
     reply,
-    request_body::ClientBody,
+    request_body::{ClientBody, MirrorBody},
     session::{Role, RunningRequest, Session, Tunnel},
 };
 
@@ -87,10 +87,33 @@ impl<R: RequestRecord> Exchange<R> {
             false if is_memory_tight() && may_be_large(&head.headers) => Admission::Upload,
             _ => Admission::Small,
         };
+        let upload = ClientBody::new(body, || running.session.open_upload());
+        Self::new(running, record, head, upload, admission)
+    }
+
+    /// Starts the copy of a request. `session` must not be that of a client, which would wait for
+    /// the copy.
+    pub fn for_mirror(
+        session: &Arc<Session>,
+        record: R,
+        head: &Parts,
+        body: MirrorBody,
+    ) -> Box<Self> {
+        let upload = ClientBody::of_mirror(body, || session.open_upload());
+        Self::new(session.begin_request(), record, head, upload, Admission::Small)
+    }
+
+    fn new(
+        running: RunningRequest,
+        record: R,
+        head: &Parts,
+        upload: ClientBody,
+        admission: Admission,
+    ) -> Box<Self> {
         Box::new(Self {
             record,
             admission,
-            upload: ClientBody::new(body, || running.session.open_upload()),
+            upload,
             deadlines: Deadlines::default(),
             permit: None,
             is_http2: head.version == Version::HTTP_2,

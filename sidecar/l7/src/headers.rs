@@ -264,6 +264,15 @@ pub fn build_request<B: Body>(
     Ok(request)
 }
 
+/// Some HTTP/2 servers reject a request whose scheme differs from the connection's.
+pub fn set_https_scheme<B>(request: &mut Request<B>) {
+    let mut parts = request.uri().clone().into_parts();
+    parts.scheme = Some(Scheme::HTTPS);
+    if let Ok(uri) = Uri::from_parts(parts) {
+        *request.uri_mut() = uri;
+    }
+}
+
 fn bad_request(reason: &str) -> Outcome {
     Outcome::because(Class::BadRequest, reason)
 }

@@ -16,6 +16,7 @@ fn status_for(class: Class) -> StatusCode {
         | Class::ExternalFailed
         | Class::Unsupported => StatusCode::FORBIDDEN,
         Class::NoRoute => StatusCode::NOT_FOUND,
+        Class::Misdirected => StatusCode::MISDIRECTED_REQUEST,
         Class::InvalidRoute => StatusCode::INTERNAL_SERVER_ERROR,
         Class::RateLimited => StatusCode::TOO_MANY_REQUESTS,
         Class::RequestTimeout => StatusCode::GATEWAY_TIMEOUT,

@@ -41,6 +41,9 @@ const ABORTED: BrokenBody = BrokenBody { reason: Reason::CANCEL };
 /// The body of a client's request. Dropping it aborts the upload, unless it was detached.
 pub struct ClientBody(UploadHandle);
 
+/// A whole request body, for a mirror.
+pub struct MirrorBody(Option<BodyCopy>);
+
 /// Access to an upload that neither reads nor aborts it. It is empty for a request without a body.
 #[derive(Clone, Default)]
 pub(crate) struct UploadHandle(Option<Arc<Mutex<Upload>>>);
@@ -65,6 +68,8 @@ struct Upload {
     prefix: Option<Box<BodyPrefix>>,
     /// Everything that was forwarded, or `None` if the request cannot be retried.
     copy: Option<BodyCopy>,
+    /// Each gets `copy` once it is whole.
+    mirrors: Vec<oneshot::Sender<BodyCopy>>,
     failure: Option<Outcome>,
     last_read: Option<Instant>,
     ended: Option<Instant>,
@@ -92,24 +97,29 @@ pub(crate) enum UploadProgress {
 
 impl ClientBody {
     pub(crate) fn new(source: IncomingBody, open: impl FnOnce() -> OpenUpload) -> Self {
-        Self(UploadHandle((!source.has_ended()).then(|| {
-            Arc::new(Mutex::new(Upload {
-                source,
-                stall: Stall::default(),
-                open: open(),
-                reader: Reader::NotStarted,
-                attempt: 0,
-                waker: None,
-                prefix: None,
-                copy: Some(BodyCopy::new()),
-                failure: None,
-                last_read: None,
-                ended: None,
-                read_bytes: 0,
-                max_bytes: u64::MAX,
-                rest: None,
-            }))
-        })))
+        let upload = (!source.has_ended()).then(|| Upload::new(source, BodyCopy::new(), open()));
+        Self(UploadHandle(upload))
+    }
+
+    pub(crate) fn of_mirror(
+        MirrorBody(copy): MirrorBody,
+        open: impl FnOnce() -> OpenUpload,
+    ) -> Self {
+        Self(UploadHandle(copy.map(|copy| Upload::new(IncomingBody::Ended, copy, open()))))
+    }
+
+    /// Returns the body once it has been forwarded completely, without affecting its pace. Returns
+    /// `None` if the body is too large to keep, or if the response comes first.
+    pub fn copy_for_mirror(&self) -> impl Future<Output = Option<MirrorBody>> + use<> {
+        let receiver = self.0.lock().map(|mut upload| {
+            let (sender, receiver) = oneshot::channel();
+            upload.mirrors.push(sender);
+            receiver
+        });
+        async move {
+            let Some(receiver) = receiver else { return Some(MirrorBody(None)) };
+            receiver.await.ok().map(|copy| MirrorBody(Some(copy)))
+        }
     }
 
     pub(crate) fn handle(&self) -> &UploadHandle {
@@ -168,6 +178,7 @@ impl ClientBody {
     pub(crate) fn stop_copying(&self) {
         if let Some(mut upload) = self.0.lock() {
             upload.copy = None;
+            upload.mirrors.clear();
             upload.open.end_wait();
         }
     }
@@ -257,6 +268,38 @@ impl UploadHandle {
 }
 
 impl Upload {
+    fn new(source: IncomingBody, copy: BodyCopy, open: OpenUpload) -> Arc<Mutex<Self>> {
+        Arc::new(Mutex::new(Self {
+            ended: source.has_ended().then(Instant::now),
+            source,
+            stall: Stall::default(),
+            open,
+            reader: Reader::NotStarted,
+            attempt: 0,
+            waker: None,
+            prefix: None,
+            copy: Some(copy),
+            mirrors: Vec::new(),
+            failure: None,
+            last_read: None,
+            read_bytes: 0,
+            max_bytes: u64::MAX,
+            rest: None,
+        }))
+    }
+
+    fn is_forwarded(&self) -> bool {
+        self.prefix.is_none() && self.source.has_ended()
+    }
+
+    fn send_to_mirrors(&mut self) {
+        for mirror in self.mirrors.drain(..) {
+            if let Some(copy) = self.copy.as_ref().and_then(BodyCopy::for_mirror) {
+                drop(mirror.send(copy));
+            }
+        }
+    }
+
     fn abort_attempt(&mut self) {
         self.attempt += 1;
         if self.reader == Reader::WaitsForClient {
@@ -376,6 +419,10 @@ impl Body for RequestBody {
             Poll::Ready(Some(Ok(frame))) => drop(upload.copy.take_if(|copy| !copy.add(frame))),
             Poll::Ready(_) => {}
         }
+        // The last frame can exceed the body limit.
+        if upload.is_forwarded() && !matches!(frame, Poll::Ready(Some(Err(_)))) {
+            upload.send_to_mirrors();
+        }
         frame.map_err(|failure| {
             upload.fail(failure);
             ABORTED
@@ -384,10 +431,7 @@ impl Body for RequestBody {
 
     fn is_end_stream(&self) -> bool {
         let Some(upload) = self.upload.lock() else { return true };
-        upload.attempt == self.attempt
-            && self.replayed.is_empty()
-            && upload.prefix.is_none()
-            && upload.source.has_ended()
+        upload.attempt == self.attempt && self.replayed.is_empty() && upload.is_forwarded()
     }
 }
 

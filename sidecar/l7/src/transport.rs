@@ -30,6 +30,7 @@ use tokio::{
 };
 
 use lictor_sidecar_base::{
+    outcome::{Class, Outcome},
     race::BoxFuture,
     wake_filter::{WakeFilter, WakeSignal},
 };
@@ -50,8 +51,8 @@ const RESET_WAIT: Duration = Duration::from_millis(50);
 pub enum Socket {
     /// To the local application, or to a gateway's backend without a sidecar.
     Application(TcpStream),
-    /// From a terminating gateway to a TLS server outside the mesh.
-    Origin(Box<OriginTlsStream>),
+    /// From a gateway to a TLS server, with the trust in the server's sidecar if it has one.
+    Origin(Box<OriginTlsStream>, Option<Box<dyn PeerTrust>>),
     Instance(Box<InstanceSocket>),
 }
 
@@ -67,6 +68,21 @@ pub trait PeerTrust: Send + Sync {
     fn is_trusted(&mut self) -> bool;
 
     fn wait_until_distrusted(&mut self) -> BoxFuture<'_, ()>;
+}
+
+/// Runs `copy` until the peer is no longer trusted. Without `trust`, the peer has no sidecar.
+pub async fn while_trusted(
+    trust: Option<Box<dyn PeerTrust>>,
+    copy: impl Future<Output = io::Result<()>>,
+) -> Result<(), Outcome> {
+    let Some(mut trust) = trust else { return copy.await.map_err(Outcome::copy_failed) };
+    tokio::select! {
+        biased;
+        () = trust.wait_until_distrusted() => {
+            Err(Outcome::because(Class::Revoked, "the peer's certificate or root CA was revoked"))
+        }
+        copied = copy => copied.map_err(Outcome::copy_failed),
+    }
 }
 
 /// A [`Socket`] that records its [`Progress`].
@@ -133,7 +149,7 @@ impl Socket {
     fn tcp(&self) -> &TcpStream {
         match self {
             Self::Application(tcp) => tcp,
-            Self::Origin(tls) => tls.tcp(),
+            Self::Origin(tls, _) => tls.tcp(),
             Self::Instance(instance) => instance.stream.tcp(),
         }
     }
@@ -145,20 +161,21 @@ impl Socket {
     fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
         match self {
             Self::Application(tcp) => Pin::new(tcp),
-            Self::Origin(tls) => Pin::new(&mut **tls),
+            Self::Origin(tls, _) => Pin::new(&mut **tls),
             Self::Instance(instance) => Pin::new(&mut instance.stream),
         }
     }
 
     /// Fails if the peer is no longer trusted.
     fn reader(&mut self) -> io::Result<&mut (dyn AsyncRead + Unpin)> {
-        match self {
-            Self::Application(tcp) => Ok(tcp),
-            Self::Origin(tls) => Ok(&mut **tls),
-            Self::Instance(instance) => match instance.trust.is_trusted() {
-                true => Ok(&mut instance.stream),
-                false => Err(io::Error::other("the peer's certificate or root CA was revoked")),
-            },
+        let (reader, trust): (&mut (dyn AsyncRead + Unpin), _) = match self {
+            Self::Application(tcp) => return Ok(tcp),
+            Self::Origin(tls, trust) => (&mut **tls, trust.as_mut()),
+            Self::Instance(instance) => (&mut instance.stream, Some(&mut instance.trust)),
+        };
+        match trust.is_none_or(|it| it.is_trusted()) {
+            true => Ok(reader),
+            false => Err(io::Error::other("the peer's certificate or root CA was revoked")),
         }
     }
 }
@@ -219,7 +236,7 @@ impl Transport {
             }
             // The kernel reports EPIPE only if the peer's reset follows its FIN. The application
             // has then closed the socket without reading all of the request's head.
-            Socket::Application(_) | Socket::Origin(_) => {
+            Socket::Application(_) | Socket::Origin(..) => {
                 let error = self.socket.tcp().take_error().ok().flatten();
                 is_reused.load(Relaxed)
                     && !has_body.load(Relaxed)

@@ -10,6 +10,7 @@ pub mod peer;
 pub mod pem_file;
 pub mod revocations;
 pub mod spiffe;
+pub mod system_cas;
 pub mod unnamed;
 pub(crate) mod verify;
 

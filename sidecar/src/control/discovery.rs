@@ -378,6 +378,7 @@ pub(super) fn request(
         supports_address_guard: true,
         supports_attached_routes: true,
         supports_access_policies: true,
+        supports_gateway_tls: true,
         key_directories: config.key_directories.to_vec(),
         allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
     }

@@ -3,7 +3,7 @@
 //! INVARIANT: a working certificate stays in use if its replacement is unreadable or has a [`Defect`].
 //! Tools replace the certificate file and the key file one after the other.
 
-use std::{cell::LazyCell, collections::BTreeMap, net::Ipv4Addr, sync::Arc};
+use std::{borrow::Borrow, cell::LazyCell, collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 
 use lictor_api::{
     error::chain,
@@ -84,15 +84,17 @@ impl Certificates {
     /// certificate in use has changed.
     pub(super) async fn update(
         &mut self,
-        wanted: &[v1::GatewayCertificate],
+        wanted: &[impl Borrow<v1::GatewayCertificate>],
         mesh_key: Option<&Arc<CertifiedKey>>,
         hosts: impl Fn() -> Vec<HostPattern>,
         failures: &Failures,
     ) -> bool {
         let hosts = LazyCell::new(hosts);
         let (mut previous, mut has_changed) = (std::mem::take(&mut self.by_id), false);
-        self.has_files = wanted.iter().any(|it| matches!(it.source, Some(Source::Files(_))));
-        for v1::GatewayCertificate { id, source } in wanted {
+        self.has_files =
+            wanted.iter().any(|it| matches!(it.borrow().source, Some(Source::Files(_))));
+        for certificate in wanted {
+            let v1::GatewayCertificate { id, source } = certificate.borrow();
             let mut loaded = previous.remove(id).unwrap_or_default();
             let input = match source {
                 Some(Source::Mesh(_)) => mesh_key.cloned().map(Input::Mesh),

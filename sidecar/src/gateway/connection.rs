@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use lictor_api::mesh::v1::listener_section::Mode;
 use lictor_copy::{CONNECTION_BYTES, Group, PublicTlsStream};
 use lictor_l7::{
     server::{ClientStream, HttpServer},
@@ -22,18 +23,19 @@ use lictor_sidecar_base::{
 use lictor_sidecar_net::{
     listener::{Accepted, prepare_accepted},
     protocol::proxy_protocol,
+    tls::hello::peek_server_name,
 };
 use lictor_sidecar_telemetry::access_log::Record;
-use rand::RngExt as _;
 use socket2::SockRef;
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{
+    client_certificates::ClientCertificate,
     listener::{Environment, Listener, ListenerConfig, ListenerSettings},
-    requests::GatewayRequests,
+    requests::{GatewayRequests, Handshake},
+    tcp_route::{TcpRouting, no_route},
     watchdog::{Watchdog, follow_tunnel},
 };
-use crate::outbound::Outbound;
 
 /// The memory of a TLS session, including one incomplete record.
 const TLS_BYTES: usize = 20 << 10;
@@ -47,6 +49,16 @@ struct Addresses {
     peer: SocketAddr,
     client: SocketAddr,
     local: SocketAddr,
+}
+
+/// A connection that is past the limits and the access policies of its listener.
+#[derive(Clone, Copy)]
+struct Admitted<'a> {
+    listener: &'a Arc<Listener>,
+    addresses: Addresses,
+    charge: &'a Charge,
+    /// `None` for HTTP.
+    routing: Option<&'a TcpRouting>,
 }
 
 /// Serves an accepted connection, and records its outcome.
@@ -76,32 +88,55 @@ async fn serve_stream(
         Box::pin(read_proxy_header(listener, &settings, &mut stream, &mut addresses)).await?;
         record.src_addr = addresses.client;
     }
-    if let Some(route) = settings.tcp_route.as_ref().filter(|it| !it.guard.is_empty()) {
-        let access = &listener.config().policies.access;
-        access.select(&route.guard.policies)?.admit_connection(addresses.client.ip())?;
-    }
+    let ip = addresses.client.ip();
+    let mut routing = settings.tcp_route.as_ref().map(|_| TcpRouting::OfListener);
+    routing.iter().try_for_each(|it| it.admit(&listener.config(), ip))?;
     let bytes = CONNECTION_BYTES + if settings.tls.is_some() { TLS_BYTES } else { 0 };
     let share = Share {
         is_proxy: settings.trust.hops_for(peer.ip()) > 0,
         max_connections: settings.max_connections_per_client,
     };
-    let charge = environment.capacity.admit(addresses.client.ip(), share, bytes, Instant::now())?;
-    let Some(config) = &settings.tls else {
+    let charge = environment.capacity.admit(ip, share, bytes, Instant::now())?;
+    if settings.sections.has_tls_routes() {
+        let name = Box::pin(limit_handshake(listener, &charge, peek_server_name(&stream))).await?;
+        routing = route_by_server_name(&settings, name.unwrap_or_default())?;
+        routing.iter().try_for_each(|it| it.admit(&listener.config(), ip))?;
+    }
+    let connection = Admitted { listener, addresses, charge: &charge, routing: routing.as_ref() };
+    let is_plaintext = settings.tls.is_none() && !settings.sections.has_tls_routes();
+    if is_plaintext || routing.as_ref().is_some_and(TcpRouting::passes_through) {
         let client = ClientStream::Application(&mut stream);
-        until_stopped(listener, &charge, proxy(listener, client, addresses, &charge, record))
-            .await?;
+        until_stopped(listener, &charge, connection.proxy(client, None, record)).await?;
         drop(SockRef::from(&stream).set_linger(None));
         return Ok(());
-    };
+    }
+    let tls = settings.tls.as_ref().ok_or_else(|| {
+        Outcome::because(Class::HandshakeFailed, "the listener has no certificate")
+    })?;
+    let config = tls.for_tls_routes.as_ref().filter(|_| routing.is_some()).unwrap_or(&tls.config);
     // A failed handshake ends with an alert, which a reset could destroy.
     drop(SockRef::from(&stream).set_linger(None));
     let handshake = PublicTlsStream::accept(stream, config);
     let mut stream = Box::pin(limit_handshake(listener, &charge, handshake)).await?;
     drop(stream.tcp().set_zero_linger());
+    let certificate = tls.clients.as_ref().and_then(|it| it.identify(stream.client_chain()));
     let client = ClientStream::Public(&mut stream);
-    until_stopped(listener, &charge, proxy(listener, client, addresses, &charge, record)).await?;
+    until_stopped(listener, &charge, connection.proxy(client, certificate, record)).await?;
     drop(SockRef::from(stream.tcp()).set_linger(None));
     Ok(())
+}
+
+/// Returns `None` for a connection that carries HTTP requests to the gateway.
+fn route_by_server_name(
+    settings: &ListenerSettings,
+    name: String,
+) -> Result<Option<TcpRouting>, Outcome> {
+    let passes_through = match settings.sections.mode(&name).ok_or_else(|| no_route(&name))? {
+        Mode::Https => return Ok(None),
+        Mode::Terminate => false,
+        Mode::Passthrough => true,
+    };
+    Ok(Some(TcpRouting::ByServerName { name, passes_through }))
 }
 
 /// A dual-stack listener reports an IPv4 address as `::ffff:a.b.c.d`.
@@ -169,86 +204,109 @@ async fn until_stopped<T>(
     }
 }
 
-/// Boxes the future of the listener's protocol, so that a connection pays only for that one.
-fn proxy<'a>(
-    listener: &'a Arc<Listener>,
-    client: ClientStream<'a>,
-    addresses: Addresses,
-    charge: &'a Charge,
-    record: &'a mut Record,
-) -> BoxFuture<'a, Result<(), Outcome>> {
-    match listener.config().settings.tcp_route {
-        Some(_) => Box::pin(proxy_tcp(listener, client, charge, record)),
-        None => Box::pin(proxy_http(listener, client, addresses, charge, record)),
+impl<'a> Admitted<'a> {
+    /// Boxes the future of the connection's protocol, so that it pays only for that one.
+    fn proxy(
+        self,
+        client: ClientStream<'a>,
+        certificate: Option<ClientCertificate>,
+        record: &'a mut Record,
+    ) -> BoxFuture<'a, Result<(), Outcome>> {
+        match (self.routing, &client) {
+            (Some(routing), _) => {
+                let has_tls = matches!(client, ClientStream::Public(_));
+                let served = self.proxy_tcp(routing, client, record);
+                Box::pin(self.until_excluded(has_tls, certificate, served))
+            }
+            (None, ClientStream::Public(tls)) => {
+                let leaf = certificate.as_ref().map(ClientCertificate::leaf);
+                let served =
+                    self.proxy_http(Some(Handshake::new(tls.server_name(), leaf)), client, record);
+                Box::pin(self.until_excluded(true, certificate, served))
+            }
+            (None, _) => Box::pin(self.proxy_http(None, client, record)),
+        }
     }
-}
 
-fn draw_tcp_backend(config: &ListenerConfig) -> Result<Arc<Outbound>, Outcome> {
-    let drawn = config.settings.tcp_route.as_ref().and_then(|route| {
-        Some(&route.splits[route.draw_split(|total| rand::rng().random_range(0..total))?])
-    });
-    let Some(split) = drawn.filter(|split| split.error_status.is_none()) else {
-        let reason = "the route has no valid backend for this connection; see its status";
-        return Err(Outcome::because(Class::InvalidRoute, reason));
-    };
-    let backend = config.backends.get(&split.backend).cloned();
-    backend.ok_or_else(|| Outcome::because(Class::NoEndpoints, "the listener has no backend"))
-}
+    /// Serves the connection until new CAs or access policies exclude its client.
+    fn until_excluded(
+        self,
+        has_tls: bool,
+        mut certificate: Option<ClientCertificate>,
+        served: impl Future<Output = Result<(), Outcome>>,
+    ) -> impl Future<Output = Result<(), Outcome>> {
+        let check = move |config: &ListenerConfig| {
+            if let Some(validation) = config.settings.client_validation().filter(|_| has_tls) {
+                validation.recheck(certificate.as_mut())?;
+            }
+            self.routing.map_or(Ok(()), |it| it.recheck(config, self.addresses.client.ip()))
+        };
+        // An `async fn` would store `served` twice.
+        let mut served = Box::pin(served);
+        async move {
+            tokio::select! {
+                biased;
+                excluded = poll_when_woken(self.listener.wait_until_excluded(check)) => Err(excluded),
+                result = &mut served => result,
+            }
+        }
+    }
 
-async fn proxy_tcp(
-    listener: &Listener,
-    client: ClientStream<'_>,
-    charge: &Charge,
-    record: &mut Record,
-) -> Result<(), Outcome> {
-    let backend = draw_tcp_backend(&listener.config())?;
-    let (established, _counted) = Box::pin(backend.connect_for_gateway(record)).await?;
-    charge.connection().record_progress(Phase::Waiting, Instant::now());
-    let outcome = tokio::select! {
-        biased;
-        outcome = backend.copy_for_gateway(client, established, record, SILENCE_TIMEOUT) => outcome,
-        never = follow_tunnel(charge.connection(), &record.bytes) => match never {},
-    };
-    if outcome.class == Class::Ok { Ok(()) } else { Err(outcome) }
-}
+    async fn proxy_tcp(
+        self,
+        routing: &TcpRouting,
+        client: ClientStream<'_>,
+        record: &mut Record,
+    ) -> Result<(), Outcome> {
+        let backend = routing.draw_backend(&self.listener.config())?;
+        let connecting = backend.connect_for_gateway(record, routing.passes_through());
+        let (established, _counted) = Box::pin(connecting).await?;
+        self.charge.connection().record_progress(Phase::Waiting, Instant::now());
+        let outcome = tokio::select! {
+            biased;
+            outcome = backend.copy_for_gateway(client, established, record, SILENCE_TIMEOUT) => outcome,
+            never = follow_tunnel(self.charge.connection(), &record.bytes) => match never {},
+        };
+        if outcome.class == Class::Ok { Ok(()) } else { Err(outcome) }
+    }
 
-async fn proxy_http(
-    listener: &Arc<Listener>,
-    stream: ClientStream<'_>,
-    addresses: Addresses,
-    charge: &Charge,
-    record: &Record,
-) -> Result<(), Outcome> {
-    let Environment { state, drain, .. } = &*listener.environment;
-    let client =
-        Client { address: addresses.client, is_https: matches!(stream, ClientStream::Public(_)) };
-    // One client with many slow transfers is refused before the others.
-    let session = Session::public(addresses.local, Group::of(charge.connection().client()));
-    let requests = GatewayRequests::new(
-        listener,
-        charge.connection(),
-        &session,
-        client,
-        addresses.peer,
-        &record.service,
-    );
-    let server = HttpServer {
-        session: &session,
-        handler: Arc::new(requests),
-        record,
-        drain,
-        closes_on: &listener.closing,
-        max_header_bytes: match listener.config().settings.max_header_bytes {
-            0 => state.max_header_bytes(),
-            bytes => bytes,
-        },
-        idle_timeout: SILENCE_TIMEOUT,
-    };
-    let watchdog = Watchdog::new(charge.connection(), &session, &record.bytes)?;
-    tokio::select! {
-        // The watchdog reads the counters that the server has just updated.
-        biased;
-        ended = server.serve(stream) => ended.map(drop),
-        expired = watchdog.run() => Err(expired),
+    async fn proxy_http(
+        self,
+        handshake: Option<Handshake>,
+        stream: ClientStream<'_>,
+        record: &Record,
+    ) -> Result<(), Outcome> {
+        let Self { listener, addresses, charge, .. } = self;
+        let Environment { state, drain, .. } = &*listener.environment;
+        let client = Client { address: addresses.client, is_https: handshake.is_some() };
+        // One client with many slow transfers is refused before the others.
+        let session = Session::public(addresses.local, Group::of(charge.connection().client()));
+        let requests = GatewayRequests::new(
+            listener,
+            charge.connection(),
+            &session,
+            (client, handshake.unwrap_or_default()),
+            addresses.peer,
+            &record.service,
+        );
+        let server = HttpServer {
+            session: &session,
+            handler: Arc::new(requests),
+            record,
+            drain,
+            closes_on: &listener.closing,
+            max_header_bytes: match listener.config().settings.max_header_bytes {
+                0 => state.max_header_bytes(),
+                bytes => bytes,
+            },
+            idle_timeout: SILENCE_TIMEOUT,
+        };
+        let watchdog = Watchdog::new(charge.connection(), &session, &record.bytes)?;
+        tokio::select! {
+            // The watchdog reads the counters that the server has just updated.
+            biased;
+            ended = server.serve(stream) => ended.map(drop),
+            expired = watchdog.run() => Err(expired),
+        }
     }
 }

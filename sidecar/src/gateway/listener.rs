@@ -11,18 +11,19 @@ use lictor_api::mesh::v1;
 use lictor_copy::PublicTlsConfig;
 use lictor_rules::{
     InvalidRule,
-    gateway::{ForwardingTrust, HostMap, HostPattern, Redirect, Route},
+    gateway::{ForwardingTrust, HostMap, HostPattern, Redirect, Route, Sections},
 };
 use lictor_sidecar_authorization::{JwtProviders, access_policy::AccessPolicies};
-use lictor_sidecar_base::{capacity::Capacity, drain::Drain};
+use lictor_sidecar_base::{capacity::Capacity, drain::Drain, outcome::Outcome};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::client_certificates::ClientValidation;
 use crate::{
     config::Limits,
     control::{snapshot::Snapshot, state::State, upstream::bind_address},
     outbound::Outbound,
-    routes::virtual_host::{VirtualHost, VirtualHosts},
+    routes::virtual_host::{HostChain, VirtualHost, VirtualHosts},
 };
 
 /// The upstreams of a gateway, by ID.
@@ -39,6 +40,8 @@ pub(super) struct Environment {
 pub(super) struct Listener {
     pub(super) environment: Arc<Environment>,
     config: watch::Sender<Arc<ListenerConfig>>,
+    /// Signals the changes of `config` that can exclude the client of an open connection.
+    admission: watch::Sender<()>,
     /// Canceled when the listener is removed, or when a graceful shutdown starts.
     pub(super) closing: CancellationToken,
 }
@@ -69,7 +72,8 @@ pub(super) struct ListenerSettings {
     pub(super) is_for_health: bool,
     /// The weighted backends of a TCP listener. `None` for an HTTP listener.
     pub(super) tcp_route: Option<Route>,
-    pub(super) tls: Option<PublicTlsConfig>,
+    pub(super) tls: Option<ListenerTls>,
+    pub(super) sections: Sections,
     pub(super) proxy_protocol: bool,
     pub(super) trust: ForwardingTrust,
     pub(super) https_redirect: Option<Redirect>,
@@ -77,6 +81,13 @@ pub(super) struct ListenerSettings {
     pub(super) hsts: Option<HeaderValue>,
     pub(super) max_header_bytes: u32,
     pub(super) max_connections_per_client: Option<usize>,
+}
+
+pub(super) struct ListenerTls {
+    pub(super) config: PublicTlsConfig,
+    /// The same without ALPN, if a section terminates TLS for whole connections.
+    pub(super) for_tls_routes: Option<PublicTlsConfig>,
+    pub(super) clients: Option<Arc<ClientValidation>>,
 }
 
 /// The settings that an open connection cannot follow. If they change, the listener is replaced.
@@ -89,7 +100,7 @@ pub(super) enum Mode {
 impl ListenerSettings {
     pub(super) fn compile(
         message: &v1::GatewayListener,
-        tls: Option<PublicTlsConfig>,
+        tls: Option<ListenerTls>,
     ) -> Result<Self, InvalidRule> {
         let parse = |address: &String| {
             let invalid = || InvalidRule(format!("{address:?} is not a valid listen address"));
@@ -104,6 +115,7 @@ impl ListenerSettings {
             is_for_health: false,
             tcp_route: is_tcp(message).then(|| compile_tcp_route(message)).transpose()?,
             tls,
+            sections: Sections::compile(&message.sections)?,
             proxy_protocol: message.proxy_protocol,
             trust: ForwardingTrust::compile(message)?,
             https_redirect: redirect.transpose()?,
@@ -118,12 +130,24 @@ impl ListenerSettings {
         Self { addresses: vec![address], is_for_health: true, ..Self::default() }
     }
 
+    pub(super) fn client_validation(&self) -> Option<&ClientValidation> {
+        self.tls.as_ref()?.clients.as_deref()
+    }
+
     pub(super) fn mode(&self) -> Mode {
         if self.is_for_health {
             return Mode::Health;
         }
-        let (is_tcp, has_tls) = (self.tcp_route.is_some(), self.tls.is_some());
+        let is_tcp = self.tcp_route.is_some();
+        let has_tls = self.tls.is_some() || self.sections.has_tls_routes();
         Mode::Clients { is_tcp, has_tls, proxy_protocol: self.proxy_protocol }
+    }
+}
+
+impl ListenerConfig {
+    /// Returns the virtual hosts for a `host` header or a TLS server name.
+    pub(super) fn find_hosts(&self, name: &str) -> Option<HostChain<'_>> {
+        self.hosts.find(name).map(|first| HostChain { first, all: &self.hosts_source })
     }
 }
 
@@ -146,6 +170,7 @@ impl Listener {
         Arc::new(Self {
             environment: Arc::clone(environment),
             config: watch::Sender::new(config),
+            admission: watch::Sender::default(),
             closing: environment.drain.begun.child_token(),
         })
     }
@@ -155,7 +180,28 @@ impl Listener {
     }
 
     pub(super) fn replace_config(&self, config: Arc<ListenerConfig>) {
-        self.config.send_replace(config);
+        let old = self.config.send_replace(Arc::clone(&config));
+        let admits_alike = Arc::ptr_eq(&old.settings, &config.settings)
+            && Arc::ptr_eq(&old.policies, &config.policies)
+            && Arc::ptr_eq(&old.hosts_source, &config.hosts_source);
+        if !admits_alike {
+            self.admission.send_replace(());
+        }
+    }
+
+    /// Returns the first error of `check`, which gets each configuration that can exclude a client.
+    pub(super) async fn wait_until_excluded(
+        &self,
+        mut check: impl FnMut(&ListenerConfig) -> Result<(), Outcome>,
+    ) -> Outcome {
+        let mut changes = self.admission.subscribe();
+        loop {
+            if let Err(excluded) = check(&self.config()) {
+                return excluded;
+            }
+            // The listener owns the sender, so the channel stays open.
+            drop(changes.changed().await);
+        }
     }
 
     /// Returns when the open connections must be reset, after a shutdown or after the removal of

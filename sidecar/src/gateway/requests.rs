@@ -9,15 +9,20 @@ use std::{
     time::Instant,
 };
 
-use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header, request::Parts};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Version, header, request::Parts,
+};
 use lictor_l7::{server::Handler, session::Session};
 use lictor_rules::{Variables, gateway::Client, normalize_request};
-use lictor_sidecar_authorization::{Origin, Refusal, normalization_refusal};
+use lictor_sidecar_authorization::{
+    Origin, Refusal, client_certificate::public_header_value, normalization_refusal,
+};
 use lictor_sidecar_base::{
     capacity::Connection,
     outcome::{Class, Outcome, Side},
 };
 use lictor_sidecar_telemetry::{requests::RequestSource, traffic::SeriesHint};
+use rustls_pki_types::CertificateDer;
 
 use super::listener::{Listener, ListenerConfig};
 use crate::{
@@ -25,13 +30,26 @@ use crate::{
     l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest},
     outbound::{
         request::{GatewayRoute, RequestContext},
-        route_actions::{Reply, Selected, forward},
+        route_actions::{Reply, Selected},
     },
     routes::virtual_host::{HostChain, MeteredRoute},
 };
 
 /// The memory of a request apart from its head, including an HTTP/1 connection to its backend.
 const REQUEST_BYTES: usize = 48 << 10;
+/// A backend's sidecar replaces the first header with the gateway's own certificate.
+const CERTIFICATE_HEADERS: [HeaderName; 2] = [
+    HeaderName::from_static("x-forwarded-client-cert"),
+    HeaderName::from_static("x-lictor-client-cert"),
+];
+
+/// The facts from a connection's TLS handshake.
+#[derive(Default)]
+pub(super) struct Handshake {
+    server_name: Option<Box<str>>,
+    /// Describes the client's verified certificate.
+    certificate: Option<HeaderValue>,
+}
 
 /// The requests of one connection.
 pub(super) struct GatewayRequests {
@@ -41,6 +59,7 @@ pub(super) struct GatewayRequests {
     source: Arc<RequestSource>,
     /// The client of the connection, which may be an HTTP proxy.
     sender: Client,
+    handshake: Handshake,
     /// The sender's IP address, for `x-forwarded-for`.
     sender_address: HeaderValue,
     /// The TCP peer, which may be a load balancer in front of the sender.
@@ -54,6 +73,15 @@ struct Routed<'a> {
     hosts: HostChain<'a>,
     route: &'a MeteredRoute,
     client: Client,
+}
+
+impl Handshake {
+    pub(super) fn new(server_name: Option<&str>, verified: Option<&CertificateDer<'_>>) -> Self {
+        Self {
+            server_name: server_name.map(Box::from),
+            certificate: verified.and_then(public_header_value),
+        }
+    }
 }
 
 impl Handler<TrackedRequest> for GatewayRequests {
@@ -97,8 +125,10 @@ impl Handler<TrackedRequest> for GatewayRequests {
                 Ok(route @ GatewayRoute { split, .. }) => {
                     let drain = &self.listener.environment.drain;
                     let context = RequestContext { variables, drain, gateway: Some(route) };
-                    let backend = config.backends.get(&split.backend);
-                    (Some(split), forward(split, backend, &mut head, exchange, &context).await)
+                    let find_backend = |id: &str| config.backends.get(id);
+                    let response =
+                        selected.forward(split, find_backend, &mut head, exchange, &context);
+                    (Some(split), response.await)
                 }
                 Err(reply) => (None, reply.send(exchange)),
             };
@@ -116,7 +146,7 @@ impl GatewayRequests {
         listener: &Arc<Listener>,
         connection: &Arc<Connection>,
         session: &Arc<Session>,
-        sender: Client,
+        (sender, handshake): (Client, Handshake),
         peer: SocketAddr,
         gateway_name: &str,
     ) -> Self {
@@ -139,6 +169,7 @@ impl GatewayRequests {
             session: Arc::clone(session),
             source: Arc::new(source),
             sender,
+            handshake,
             sender_address: sender_address.expect("an IP address is a valid header value"),
             peer,
         }
@@ -193,6 +224,9 @@ impl GatewayRequests {
         if settings.adds_forwarded_headers {
             client.add_forwarded_headers(&mut head.headers);
         }
+        if let Some(certificate) = &self.handshake.certificate {
+            head.headers.extend(CERTIFICATE_HEADERS.map(|name| (name, certificate.clone())));
+        }
         if let Some(edge) = exchange.record.telemetry.edge() {
             edge.client = client.address.ip();
         }
@@ -202,8 +236,12 @@ impl GatewayRequests {
         // `resolve` has checked that the header is a host, so the messages can quote it.
         let name =
             head.headers.get(header::HOST).and_then(|it| it.to_str().ok()).unwrap_or_default();
-        let hosts =
-            config.hosts.find(name).map(|first| HostChain { first, all: &config.hosts_source });
+        if settings.sections.is_misdirected(self.handshake.server_name.as_deref(), name) {
+            let reason =
+                format_args!("the host {name:?} needs a connection with its own server name");
+            return Err(Outcome::because(Class::Misdirected, reason).into());
+        }
+        let hosts = config.find_hosts(name);
         if let Some(redirect) = settings.https_redirect.as_ref().filter(|_| !client.is_https)
             && !hosts.and_then(|it| it.find(head)).is_some_and(|it| it.actions.is_acme)
         {
@@ -256,8 +294,10 @@ impl Routed<'_> {
                 let reason = format_args!("the route requires a valid JWT: {problems}");
                 Outcome::because(Class::JwtRefused, reason)
             };
-            Box::pin(policies.jwt_providers.verify_requirements(&requirements, head, refuse))
-                .await?;
+            let verified = policies.jwt_providers.verify_requirements(&requirements, head, refuse);
+            Box::pin(verified).await.map_err(|outcome| {
+                refuse_client(Box::new(Refusal { outcome, response: None }), exchange)
+            })?;
         }
         if !selected.has_authorizers() {
             return Ok(None);

@@ -2,7 +2,10 @@
 
 use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
-use lictor_api::mesh::{GATEWAY_CIPHER_SUITES, v1};
+use lictor_api::mesh::{
+    GATEWAY_CIPHER_SUITES,
+    v1::{self, listener_section::Mode},
+};
 use lictor_copy::PublicTlsConfig;
 use lictor_rules::{InvalidRule, gateway::HostPattern};
 use lictor_sidecar_net::tls::mesh_provider;
@@ -17,7 +20,12 @@ use rustls::{
     version::{TLS12, TLS13},
 };
 
-use super::certificates::{Certificate, Certificates};
+use super::{
+    cas::CaStore,
+    certificates::{Certificate, Certificates},
+    client_certificates::ClientValidation,
+    listener::{ListenerTls, is_tcp},
+};
 
 /// In the order of [`GATEWAY_CIPHER_SUITES`].
 fn tls12_suites() -> [SupportedCipherSuite; GATEWAY_CIPHER_SUITES.len()] {
@@ -46,8 +54,25 @@ impl TlsBuilder {
 
     pub(super) fn build(
         &self,
+        listener: &v1::GatewayListener,
+        certificates: &Certificates,
+        cas: &mut CaStore,
+    ) -> Result<Option<ListenerTls>, InvalidRule> {
+        let Some(settings) = &listener.tls else { return Ok(None) };
+        let clients = settings.client_cas.as_ref().map(|wanted| {
+            Arc::new(ClientValidation::new(cas.get(wanted), settings.admits_unverified_clients))
+        });
+        let build = |is_http| self.build_config(settings, certificates, clients.as_ref(), is_http);
+        let terminates = listener.sections.iter().any(|it| it.mode() == Mode::Terminate);
+        let for_tls_routes = terminates.then(|| build(false)).transpose()?;
+        Ok(Some(ListenerTls { config: build(!is_tcp(listener))?, for_tls_routes, clients }))
+    }
+
+    fn build_config(
+        &self,
         settings: &v1::GatewayTls,
         certificates: &Certificates,
+        clients: Option<&Arc<ClientValidation>>,
         is_http: bool,
     ) -> Result<PublicTlsConfig, InvalidRule> {
         let mut provider = CryptoProvider::clone(&mesh_provider(self.post_quantum));
@@ -60,14 +85,19 @@ impl TlsBuilder {
         let versions = [(&TLS13, settings.disables_tls13), (&TLS12, settings.disables_tls12)];
         let versions: Vec<_> = versions.into_iter().filter(|it| !it.1).map(|it| it.0).collect();
         let resolver = Arc::new(Resolver::new(settings, certificates)?);
-        PublicTlsConfig::new(provider, self.tickets.clone(), |provider| {
-            let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
+        // A resumed session would skip the verification of the client.
+        let tickets = self.tickets.clone().filter(|_| clients.is_none());
+        PublicTlsConfig::new(provider, tickets, |provider| {
+            let builder = ServerConfig::builder_with_provider(Arc::new(provider))
                 .with_protocol_versions(&versions)
                 .map_err(|_| {
                     InvalidRule("no supported TLS version or cipher suite is enabled".to_owned())
-                })?
-                .with_no_client_auth()
-                .with_cert_resolver(resolver.clone());
+                })?;
+            let builder = match clients {
+                Some(clients) => builder.with_client_cert_verifier(clients.clone()),
+                None => builder.with_no_client_auth(),
+            };
+            let mut config = builder.with_cert_resolver(resolver.clone());
             if is_http {
                 config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).to_vec();
             }

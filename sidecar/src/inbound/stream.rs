@@ -36,7 +36,7 @@ impl ApplicationStream {
     pub(super) fn into_socket(self) -> Socket {
         match self {
             Self::Plain(tcp) => Socket::Application(tcp),
-            Self::Tls(tls) => Socket::Origin(tls),
+            Self::Tls(tls) => Socket::Origin(tls, None),
         }
     }
 }

@@ -11,7 +11,7 @@ use lictor_sidecar_telemetry::access_log::failures::FailedPeer;
 use super::{
     Outbound,
     request::{GatewayRoute, RequestContext},
-    route_actions::{Reply, Selected, forward},
+    route_actions::{Reply, Selected},
 };
 use crate::{
     l7::{Exchange, ResponseBody},
@@ -51,8 +51,8 @@ impl AttachedRoutes {
             Ok(route @ GatewayRoute { split, .. }) => {
                 let gateway = Some(GatewayRoute { keeps_http2: true, ..route });
                 let context = RequestContext { gateway, ..context };
-                let backend = self.backends.get(&*split.backend);
-                (Some(split), forward(split, backend, head, exchange, &context).await)
+                let find_backend = |id: &str| self.backends.get(id);
+                (Some(split), selected.forward(split, find_backend, head, exchange, &context).await)
             }
             Err(reply) => (None, reply.send(exchange)),
         };

@@ -3,7 +3,8 @@
 //! INVARIANT: a request that may have reached an application is sent again only if its route has a
 //! matching retry condition.
 //!
-//! INVARIANT: a plaintext instance is an application, so its responses lose the sidecars' markers.
+//! INVARIANT: a response in plaintext or in a backend's own TLS comes from an application, so it
+//! loses the sidecars' markers.
 
 use std::{
     net::SocketAddr,
@@ -13,7 +14,7 @@ use std::{
 
 use http::{HeaderMap, Response, StatusCode, request::Parts};
 use lictor_l7::{
-    headers::{REASON, UNREACHED, build_request, remove_sidecar_markers},
+    headers::{REASON, UNREACHED, build_request, remove_sidecar_markers, set_https_scheme},
     pool::{Lease, SendError, UpstreamBody},
     request_body::ClientBody,
     transport::{InstanceSocket, Socket},
@@ -24,15 +25,11 @@ use lictor_sidecar_base::{
     outcome::{Class, Outcome},
 };
 use lictor_sidecar_net::{
-    protocol::{
-        frame::{Answer, Frame, Stream, TargetPort},
-        handshake::FirstFrameReader,
-    },
+    protocol::frame::Stream,
     tls::{Alpn, certs::Identity},
 };
 use lictor_sidecar_telemetry::requests::RequestRecord;
 use rand::RngExt as _;
-use tokio::{io::AsyncWriteExt as _, time::timeout};
 
 use super::router::HttpCluster;
 use crate::{
@@ -42,6 +39,7 @@ use crate::{
         Failover,
         cluster::{Attempt, Instance, Selection},
         connection::{self, Connected, Purpose, Timeouts},
+        origin::{BackendTls, HttpVersion},
         pool::Connection,
         request_result::{ClosedConnection, GRPC_STATUS, StaleConnections, is_server_error},
     },
@@ -107,7 +105,10 @@ impl Forwarding<'_> {
         let mut stale_connections = StaleConnections::default();
         while let Some((lease, attempt)) = self.lease_connection(&mut failover).await {
             let Some(body) = self.upload.begin_attempt() else { break };
-            let request = build_request(self.head, self.is_http2, body)?;
+            let mut request = build_request(self.head, self.is_http2, body)?;
+            if self.is_http2 && handle.tls.is_some() {
+                set_https_scheme(&mut request);
+            }
             let is_reused = lease.is_reused;
             self.record.set_destination(lease.address());
             self.record.set_peer(handle.peer(Some(&attempt.instance)));
@@ -115,8 +116,8 @@ impl Forwarding<'_> {
             *self.attempt = Some(attempt);
             let mut sent = lease.send(request).await;
             let Some(attempt) = self.attempt.take() else { break };
-            let is_plaintext = attempt.instance.is_plaintext();
-            if is_plaintext && let Ok(response) = &mut sent {
+            let is_application = attempt.instance.is_plaintext() || handle.tls.is_some();
+            if is_application && let Ok(response) = &mut sent {
                 remove_sidecar_markers(response.headers_mut());
             }
             match sent {
@@ -145,7 +146,7 @@ impl Forwarding<'_> {
                         failed.push(Arc::clone(&attempt.instance));
                         break;
                     }
-                    let is_http2_application = is_plaintext && self.is_http2;
+                    let is_http2_application = is_application && self.is_http2;
                     let closed = ClosedConnection { is_reused, is_http2_application };
                     stale_connections.record(&mut failover, &attempt, closed, &reason);
                 }
@@ -174,6 +175,7 @@ impl Forwarding<'_> {
         }
         let dialer = Dialer {
             state: &self.cluster.handle.state,
+            tls: self.cluster.handle.tls.as_deref(),
             identity: Arc::clone(&failover.identity),
             timeouts: failover.timeouts,
             is_http2: self.is_http2,
@@ -213,6 +215,7 @@ fn is_retriable(conditions: &RetryConditions, result: &Forwarded) -> bool {
 /// Opens HTTP connections to instances.
 struct Dialer<'a> {
     state: &'a State,
+    tls: Option<&'a BackendTls>,
     identity: Arc<Identity>,
     timeouts: Timeouts,
     is_http2: bool,
@@ -234,47 +237,28 @@ impl Dialer<'_> {
         &self,
         instance: Arc<Instance>,
     ) -> Result<(Socket, SocketAddr), connection::Error> {
-        let pod = instance.pod.as_ref();
-        let other_port = pod.and_then(|pod| pod.target_port.filter(|it| *it != pod.default_port));
-        let (purpose, open) = match other_port {
-            Some(port) => {
-                (Purpose::HttpInStream, Frame::Open(Stream::Http, TargetPort::Required(port)))
-            }
-            None => (
-                Purpose::Http(if self.is_http2 { Alpn::Http2 } else { Alpn::Http1 }),
-                Frame::Open(Stream::Single, TargetPort::Default),
-            ),
-        };
-        let (dns, timeouts) = (&self.state.dns, self.timeouts);
-        let connected =
-            connection::connect(dns, &self.identity, instance, timeouts, purpose).await?;
-        let Connection { mut stream, peer, address, opens, .. } = match connected {
-            Connected::Mesh(connected) => *connected,
-            Connected::Plaintext(socket) => {
-                let (tcp, address) = *socket;
-                return Ok((Socket::Application(tcp), address));
-            }
-        };
-        if opens.is_none() && other_port.is_some() {
-            // The requests would reach the default port.
-            return Err(connection::Error::NoApplication);
+        let (dns, timeouts) = (&*self.state.dns, self.timeouts);
+        if let Some(tls) = self.tls {
+            let version = Some(HttpVersion::new(self.is_http2));
+            let dialed = Box::pin(tls.dial((dns, &self.identity), instance, timeouts, version));
+            let (stream, address, sidecar) = dialed.await?;
+            let trust = sidecar.map(|peer| InstanceTrust::watch(peer, self.state));
+            return Ok((Socket::Origin(stream, trust), address));
         }
-        if opens.is_some() {
-            let opening = async {
-                stream.write_all(&open.encode()).await?;
-                stream.flush().await?;
-                FirstFrameReader::default().receive(&mut stream).await
-            };
-            let answer = timeout(timeouts.response, opening).await;
-            let answer = answer.map_err(|_| connection::Error::TimedOut(timeouts.response))?;
-            match answer.map_err(connection::Error::Handshake)? {
-                Frame::Answer(Answer::Ok) => {}
-                Frame::Answer(Answer::Denied) => return Err(connection::Error::Denied),
-                Frame::Answer(Answer::Overloaded) => return Err(connection::Error::Overloaded),
-                _ => return Err(connection::Error::NoApplication),
-            }
-        }
-        let trust = Box::new(InstanceTrust::new(peer, self.state.certs.current().subscribe()));
+        let port = instance.other_port();
+        let (purpose, kind) = match port {
+            Some(_) => (Purpose::InStream, Stream::Http),
+            None if self.is_http2 => (Purpose::Http(Alpn::Http2), Stream::Single),
+            None => (Purpose::Http(Alpn::Http1), Stream::Single),
+        };
+        let connected = connection::connect(dns, &self.identity, instance, timeouts, purpose);
+        let mut connected = match connected.await? {
+            Connected::Mesh(connected) => connected,
+            Connected::Plaintext(socket) => return Ok((Socket::Application(socket.0), socket.1)),
+        };
+        connection::open_stream(&mut connected, kind, port, timeouts).await?;
+        let Connection { stream, peer, address, .. } = *connected;
+        let trust = InstanceTrust::watch(peer, self.state);
         Ok((Socket::Instance(Box::new(InstanceSocket { stream, trust })), address))
     }
 }

@@ -1,8 +1,9 @@
 //! Applies the routes of an upstream to one request, from an application or from a gateway's client.
 
-use std::{net::IpAddr, pin::pin, time::Instant};
+use std::{net::IpAddr, pin::pin, sync::Arc, time::Instant};
 
 use http::{HeaderName, HeaderValue, Response, Version, header, request::Parts};
+use lictor_api::mesh::v1::service_port::Role;
 use lictor_l7::{deadlines::Deadlines, limits::RequestLimits, pool::UpstreamBody};
 use lictor_rules::{Variables, gateway};
 use lictor_sidecar_base::{
@@ -12,6 +13,7 @@ use lictor_sidecar_base::{
 use rand::RngExt as _;
 
 use super::{
+    Outbound,
     destination::Destination,
     forward::Forwarding,
     router::{HttpCluster, Router},
@@ -52,6 +54,28 @@ pub(crate) fn record_original_path(head: &mut Parts) {
     let original = head.uri.path_and_query().map(|target| target.as_str().as_bytes());
     if let Some(Ok(original)) = original.map(HeaderValue::from_bytes) {
         head.headers.insert(ORIGINAL_PATH, original);
+    }
+}
+
+impl Outbound {
+    /// Answers a request whose route leads to a backend without a router.
+    pub(super) fn reject_as_backend(
+        backend: Option<&Arc<Self>>,
+        mut exchange: Box<Exchange>,
+    ) -> Response<ResponseBody> {
+        exchange.record.telemetry.set_peer(backend.and_then(|it| it.cluster.peer(None)));
+        let outcome = match backend.and_then(|it| it.cluster.target()) {
+            Some(target) if target.port_role() == Some(Role::DeniedBackend) => {
+                let reason =
+                    format_args!("no intention allows calls to the backend {}", target.service);
+                Outcome::because(Class::Denied, reason)
+            }
+            target => Outcome {
+                reason: target.and_then(|it| it.unsupported.clone()),
+                ..Outcome::new(Class::NoEndpoints)
+            },
+        };
+        exchange.reject(outcome, None)
     }
 }
 

@@ -1,10 +1,9 @@
 //! Applies a matched Gateway API route to a request, in a gateway or in a sidecar: the split, the
 //! filters, and the way to the backend.
 
-use std::sync::Arc;
+use std::{cell::LazyCell, sync::Arc};
 
 use http::{HeaderValue, Response, StatusCode, header, request::Parts};
-use lictor_api::mesh::v1::service_port::Role;
 use lictor_rules::{
     InvalidRule, Variables,
     gateway::{FORWARDED_HOST, Redirect, Split, preflight_method},
@@ -15,6 +14,7 @@ use rand::RngExt as _;
 
 use super::{
     Outbound,
+    mirror::Original,
     request::{GatewayRoute, RequestContext, record_original_path},
 };
 use crate::{
@@ -87,7 +87,7 @@ impl Reply {
 impl<'a> Selected<'a> {
     /// Draws a split, and gives the request its metrics.
     pub(crate) fn draw(route: &'a MeteredRoute, head: &Parts, exchange: &mut Exchange) -> Self {
-        let MeteredRoute { actions, metrics } = route;
+        let MeteredRoute { actions, metrics, .. } = route;
         let position = actions.draw_split(|total| rand::rng().random_range(0..total));
         let position = position.filter(|_| actions.redirect.is_none());
         exchange.record.telemetry.set_route(&metrics[position.unwrap_or(0)]);
@@ -106,7 +106,7 @@ impl<'a> Selected<'a> {
         variables: &Variables,
         is_https: bool,
     ) -> Result<GatewayRoute<'a>, Reply> {
-        let MeteredRoute { actions, metrics } = self.route;
+        let MeteredRoute { actions, metrics, .. } = self.route;
         if let Some(redirect) = &actions.redirect {
             return Err(Reply::redirect(redirect, head, is_https));
         }
@@ -147,34 +147,52 @@ impl<'a> Selected<'a> {
             cors.apply(self.origin.as_ref(), response.headers_mut());
         }
     }
-}
 
-/// Forwards a request to `backend`, which is the upstream of `split`.
-pub(crate) async fn forward(
-    split: &Split,
-    backend: Option<&Arc<Outbound>>,
-    head: &mut Parts,
-    mut exchange: Box<Exchange>,
-    context: &RequestContext<'_>,
-) -> Response<ResponseBody> {
-    if let Some(status) = split.error_status {
-        let outcome = Outcome::because(Class::InvalidRoute, "the route's backend is not valid");
-        return exchange.reject_with_status(outcome, Some(status));
-    }
-    if let Some(router) = backend.and_then(|backend| backend.router()) {
-        return router.respond(head, exchange, context).await;
-    }
-    exchange.record.telemetry.set_peer(backend.and_then(|it| it.cluster.peer(None)));
-    let outcome = match backend.and_then(|it| it.cluster.target()) {
-        Some(target) if target.port_role() == Some(Role::DeniedBackend) => {
-            let reason =
-                format_args!("no intention allows calls to the backend {}", target.service);
-            Outcome::because(Class::Denied, reason)
+    /// Forwards an edited request to the backend of `split`, and copies it to the mirrors.
+    pub(crate) async fn forward<'b>(
+        &self,
+        split: &Split,
+        find_backend: impl Fn(&str) -> Option<&'b Arc<Outbound>>,
+        head: &mut Parts,
+        exchange: Box<Exchange>,
+        context: &RequestContext<'_>,
+    ) -> Response<ResponseBody> {
+        if !split.mirrors.is_empty() && !exchange.is_websocket() {
+            self.start_mirrors(split, &find_backend, head, &exchange, context);
         }
-        target => Outcome {
-            reason: target.and_then(|it| it.unsupported.clone()),
-            ..Outcome::new(Class::NoEndpoints)
-        },
-    };
-    exchange.reject(outcome, None)
+        if let Some(status) = split.error_status {
+            let outcome = Outcome::because(Class::InvalidRoute, "the route's backend is not valid");
+            return exchange.reject_with_status(outcome, Some(status));
+        }
+        if let Some(router) = find_backend(&split.backend).and_then(|backend| backend.router()) {
+            return router.respond(head, exchange, context).await;
+        }
+        Outbound::reject_as_backend(find_backend(&split.backend), exchange)
+    }
+
+    fn start_mirrors<'b>(
+        &self,
+        split: &Split,
+        find_backend: impl Fn(&str) -> Option<&'b Arc<Outbound>>,
+        head: &Parts,
+        exchange: &Exchange,
+        context: &RequestContext<'_>,
+    ) {
+        let original = LazyCell::new(|| {
+            Arc::new(Original {
+                head: head.clone(),
+                source: Arc::clone(exchange.record.telemetry.source()),
+                variables: context.variables,
+                keeps_http2: context.gateway.is_some_and(|it| it.keeps_http2),
+            })
+        });
+        let metrics = self.position.and_then(|at| self.route.mirror_metrics.get(at));
+        for (mirror, metrics) in split.mirrors.iter().zip(metrics.into_iter().flatten()) {
+            if mirror.draw(|total| rand::rng().random_range(0..total))
+                && let Some(backend) = find_backend(&mirror.backend)
+            {
+                backend.mirror(Arc::clone(&original), exchange, Arc::clone(metrics));
+            }
+        }
+    }
 }

@@ -11,7 +11,7 @@ use http::request::Parts;
 use lictor_api::mesh::v1;
 use lictor_rules::{
     InvalidRule,
-    gateway::{Guard, HostPattern, Route, RouteMatches},
+    gateway::{Guard, HostPattern, Route, RouteMatches, has_lower_case_path, ignoring_case},
 };
 use lictor_sidecar_base::outcome::Side;
 use lictor_sidecar_telemetry::requests::RouteMetrics;
@@ -40,6 +40,9 @@ pub(crate) struct VirtualHost {
     /// Consecutive parts of `routes`, each with the position of its first route. There are several
     /// only if the regular expressions are too many for one list.
     matches: Vec<(usize, RouteMatches)>,
+    /// Like `matches`, for a backend that ignores the case of paths. Empty without protected routes.
+    caseless_matches: Vec<(usize, RouteMatches)>,
+    has_lower_case_paths: bool,
     routes: Vec<MeteredRoute>,
     /// The guards of the routes with invalid conditions, each with the position of the first
     /// route that inherits it.
@@ -53,6 +56,8 @@ pub(crate) struct MeteredRoute {
     pub(crate) actions: Route,
     /// For each split. A route that forwards nothing has one item, with the name of the [`Owner`].
     pub(crate) metrics: Box<[Arc<RouteMetrics>]>,
+    /// For each mirror of each split. Empty for a route without mirrors.
+    pub(crate) mirror_metrics: Box<[Vec<Arc<RouteMetrics>>]>,
 }
 
 /// The service under whose name a virtual host counts its requests.
@@ -110,11 +115,26 @@ impl VirtualHost {
                 true => route.splits.iter().map(|split| metrics(&split.service)).collect(),
                 false => [metrics("")].into(),
             };
-            MeteredRoute { actions, metrics }
+            MeteredRoute { actions, metrics, mirror_metrics: mirror_metrics(route) }
         };
+        let caseless_matches = match has_protected_routes {
+            true => compile_in_parts(&Vec::from_iter(routes.iter().map(ignoring_case)), 0),
+            false => Vec::new(),
+        };
+        let has_lower_case_paths = routes.iter().all(has_lower_case_path);
         let routes = routes.iter().map(compile).collect();
         let fallback = (!fallback.is_empty()).then(|| fallback.into_boxed_str());
-        Self { port, hosts, fallback, matches, routes, inherited_guards, has_protected_routes }
+        Self {
+            port,
+            hosts,
+            fallback,
+            matches,
+            caseless_matches,
+            has_lower_case_paths,
+            routes,
+            inherited_guards,
+            has_protected_routes,
+        }
     }
 
     /// Returns the first route that matches, without the fallbacks.
@@ -123,11 +143,11 @@ impl VirtualHost {
     }
 
     fn position(&self, request: &Parts) -> Option<usize> {
-        self.matches.iter().find_map(|(start, part)| Some(start + part.first_match(request)?))
+        first_match(&self.matches, request)
     }
 
     /// Returns the guards of every route that a backend could take the request for. A
-    /// backend may read `//admin` as `/admin`, although a broader route has matched.
+    /// backend may read `//admin` or `/ADMIN` as `/admin`, although a broader route has matched.
     /// `matched` is the result of [`Self::position`].
     fn guards(
         &self,
@@ -136,9 +156,14 @@ impl VirtualHost {
         normalization: &v1::RequestNormalization,
     ) -> impl Iterator<Item = &Guard> {
         let mut routes = Vec::from_iter(matched);
-        for (start, part) in &self.matches {
-            routes
-                .extend(part.possible_matches(request, normalization).iter().map(|at| start + at));
+        let mut caseless = &self.caseless_matches[..];
+        let has_capitals = || request.uri.path().bytes().any(|byte| byte.is_ascii_uppercase());
+        if self.has_lower_case_paths && !has_capitals() {
+            caseless = &[];
+        }
+        routes.extend(first_match(caseless, request));
+        for (start, part) in self.matches.iter().chain(caseless) {
+            routes.extend(part.other_matches(request, normalization).map(|at| start + at));
         }
         routes.sort_unstable();
         routes.dedup();
@@ -154,6 +179,11 @@ impl<'a> HostChain<'a> {
     /// Returns the first route that matches a normalized request.
     pub(crate) fn find(self, request: &Parts) -> Option<&'a MeteredRoute> {
         self.hosts().find_map(|host| host.find(request))
+    }
+
+    /// Returns the route of a connection that has selected this host by its TLS server name.
+    pub(crate) fn connection_route(self) -> Option<&'a Route> {
+        self.hosts().find_map(|host| host.routes.first()).map(|route| &route.actions)
     }
 
     /// Returns the guards of the request's route, and of the other routes that a backend
@@ -185,6 +215,21 @@ impl<'a> HostChain<'a> {
         })
         .take(MAX_CHAIN_LENGTH)
     }
+}
+
+fn first_match(parts: &[(usize, RouteMatches)], request: &Parts) -> Option<usize> {
+    parts.iter().find_map(|(start, part)| Some(start + part.first_match(request)?))
+}
+
+/// A copy counts under its mirror, so that its failures are not those of the original's service.
+fn mirror_metrics(route: &v1::GatewayRoute) -> Box<[Vec<Arc<RouteMetrics>>]> {
+    if route.splits.iter().all(|split| split.mirrors.is_empty()) {
+        return Box::default();
+    }
+    let name = format!("{}/mirror", route.name);
+    let metrics =
+        |it: &v1::RequestMirror| RouteMetrics::new(Side::Outbound, &it.service, &name, &it.service);
+    route.splits.iter().map(|split| split.mirrors.iter().map(metrics).collect()).collect()
 }
 
 /// Halves a list of valid routes until each part compiles. `start` is the position of the list.
@@ -284,9 +329,11 @@ mod tests {
     #[test]
     fn later_routes_and_fallbacks_cannot_bypass_a_jwt_requirement() {
         let unreadable = protected(route("unreadable", Comparison::Regex("(".to_owned())));
+        let keys = route("keys", Comparison::Regex("/v1/x|/v[0-9]/keys".to_owned()));
         let all = compile_all(vec![
             ("invalid", 80, "any", vec![prefix_route("/early"), unreadable, prefix_route("/late")]),
             ("valid", 80, "any", vec![protected(prefix_route("/admin")), prefix_route("/own")]),
+            ("capitals", 80, "any", vec![protected(prefix_route("/Reports")), protected(keys)]),
             ("any", 80, "", vec![protected(prefix_route("/o")), prefix_route("/")]),
         ]);
         for (id, path, expected) in [
@@ -295,7 +342,14 @@ mod tests {
             ("invalid", "/shop", 1),
             ("valid", "/shop", 0),
             ("valid", "//admin", 1),
+            ("valid", "/ADMIN", 1),
+            ("valid", "//aDmin", 1),
+            ("valid", "/Shop", 0),
             ("valid", "/own", 0),
+            ("valid", "/Other", 1),
+            ("capitals", "/reports", 1),
+            ("capitals", "/v2/KEYS", 1),
+            ("capitals", "/v2/other", 0),
             ("valid", "/other", 1),
         ] {
             let chain = HostChain { first: &all[id], all: &all };

@@ -15,7 +15,10 @@ use lictor_sidecar_base::{drain::Drain, outcome::Class};
 use lictor_sidecar_net::{
     dial::{AddressScope, DialError, DnsCache},
     listener::prepare,
-    protocol::{frame::Stream, handshake},
+    protocol::{
+        frame::{Answer, Frame, Stream, TargetPort},
+        handshake::{self, FirstFrameReader},
+    },
     tls::{
         Alpn,
         certs::Identity,
@@ -67,8 +70,9 @@ pub(crate) enum Purpose {
     Stream { use_pool: bool },
     /// HTTP requests in this version, for the instance's default port.
     Http(Alpn),
-    /// HTTP requests for another port, which only the opening frame of a stream can name.
-    HttpInStream,
+    /// One stream that [`open_stream`] opens: for TLS, or for HTTP requests to another port. Only
+    /// the opening frame can name a port.
+    InStream,
 }
 
 /// An open connection to an instance. The variants are boxed, because an async function reserves
@@ -158,7 +162,7 @@ pub(crate) async fn connect(
     let _permit = permit.map_err(|_| Error::TimedOut(limit))?;
     let offers: &[Alpn] = match purpose {
         _ if instance.refuses_alpn.load(Relaxed) => &[],
-        Purpose::Stream { .. } | Purpose::HttpInStream => &[Alpn::Mesh],
+        Purpose::Stream { .. } | Purpose::InStream => &[Alpn::Mesh],
         Purpose::Http(version) => &[version, Alpn::Mesh],
     };
     let dial = |expected, offers| {
@@ -181,6 +185,33 @@ pub(crate) async fn connect(
         (other, _) => return other.map(assign_pool),
     };
     dial(expected, offers).await.map(assign_pool)
+}
+
+/// Asks the instance's sidecar for a stream to `port`, or to its default port. Does nothing if the
+/// handshake has already selected the protocol.
+pub(crate) async fn open_stream(
+    Connection { stream, opens, .. }: &mut Connection,
+    kind: Stream,
+    port: Option<u16>,
+    timeouts: Timeouts,
+) -> Result<(), Error> {
+    if opens.is_none() {
+        // The data would reach the default port.
+        return port.map_or(Ok(()), |_| Err(Error::NoApplication));
+    }
+    let open = Frame::Open(kind, port.map_or(TargetPort::Default, TargetPort::Required));
+    let opening = async {
+        stream.write_all(&open.encode()).await?;
+        stream.flush().await?;
+        FirstFrameReader::default().receive(stream).await
+    };
+    let answer = timeout(timeouts.response, opening).await;
+    match answer.map_err(|_| Error::TimedOut(timeouts.response))?.map_err(Error::Handshake)? {
+        Frame::Answer(Answer::Ok) => Ok(()),
+        Frame::Answer(Answer::Denied) => Err(Error::Denied),
+        Frame::Answer(Answer::Overloaded) => Err(Error::Overloaded),
+        _ => Err(Error::NoApplication),
+    }
 }
 
 /// Returns a TLS connection to the instance's pool after its application connection has closed

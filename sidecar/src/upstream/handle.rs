@@ -17,7 +17,10 @@ use lictor_sidecar_base::{
 use lictor_sidecar_telemetry::{access_log::failures::FailedPeer, metrics};
 use tokio::{sync::watch, time::timeout};
 
-use super::cluster::{Attempt, Cluster, Instance, Scope, Selection};
+use super::{
+    cluster::{Attempt, Cluster, Instance, Scope, Selection},
+    origin::BackendTls,
+};
 use crate::{
     config::Limits,
     control::state::{State, wait_until_set},
@@ -30,6 +33,9 @@ pub(crate) struct ClusterHandle {
     initial_name: String,
     pub(crate) state: Arc<State>,
     pub(crate) limits: Limits,
+    /// Set for a gateway's backend that needs TLS. It never changes, so no pooled connection
+    /// outlives its settings.
+    pub(crate) tls: Option<Arc<BackendTls>>,
     /// Owns the probes.
     pub(super) tasks: Tasks,
     /// The Unix time at which a failover was last recorded.
@@ -43,12 +49,26 @@ impl ClusterHandle {
     pub(crate) fn new(service: &str, state: Arc<State>, limits: Limits, tasks: Tasks) -> Self {
         let (initial_name, (last_failover_seconds, current)) = (service.to_owned(), <_>::default());
         let series = metrics::SeriesLease::default();
-        Self { initial_name, state, limits, tasks, last_failover_seconds, series, current }
+        Self {
+            initial_name,
+            state,
+            limits,
+            tls: None,
+            tasks,
+            last_failover_seconds,
+            series,
+            current,
+        }
     }
 
-    /// Returns a handle without endpoints for another cluster of the same proxy.
+    /// Returns a handle without endpoints for another cluster of the same upstream.
     pub(crate) fn sibling(&self, service: &str) -> Self {
-        Self::new(service, Arc::clone(&self.state), self.limits.clone(), self.tasks.clone())
+        let (state, tls) = (Arc::clone(&self.state), self.tls.clone());
+        Self::new(service, state, self.limits.clone(), self.tasks.clone()).with_tls(tls)
+    }
+
+    pub(crate) fn with_tls(self, tls: Option<Arc<BackendTls>>) -> Self {
+        Self { tls, ..self }
     }
 
     /// Returns the name for logs and metrics. It can change with each update.

@@ -187,6 +187,7 @@ pub(super) fn write_route(mesh: &Deployment, model: &Model, service: Service) {
 
 fn route_record(service: Service, protocol: PortProtocol, percent: u8) -> RouteRecord {
     let backends = VERSIONS.map(|it| BackendReference {
+        tls: None,
         service: service_name(service, Some(it)),
         port: PORT,
         protocol,

@@ -32,6 +32,7 @@ const echoImage = "localhost/lictor-test-echo:1"
 // If one of these profiles is selected, all its core tests must run.
 var requiredProfiles = []suite.ConformanceProfile{
 	suite.GatewayHTTPConformanceProfile,
+	suite.GatewayTLSConformanceProfile,
 	suite.MeshHTTPConformanceProfile,
 	suite.MeshGRPCConformanceProfile,
 }

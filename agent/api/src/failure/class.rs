@@ -71,6 +71,10 @@ pub enum Class {
     NoRoute,
     /// The route of a gateway has invalid settings or no destination, or leads back to the gateway.
     InvalidRoute,
+    /// The host of an HTTP request belongs to another listener than the connection's server name.
+    Misdirected,
+    /// The copy of an HTTP request was not sent to its mirror, to keep the original fast.
+    MirrorDropped,
 }
 
 impl Class {
@@ -147,5 +151,7 @@ names! {
     UpstreamReset => "upstream_reset",
     NoRoute => "no_route",
     InvalidRoute => "invalid_route",
+    Misdirected => "misdirected",
+    MirrorDropped => "mirror_dropped",
     ExternalFailed => "external_failed",
 }

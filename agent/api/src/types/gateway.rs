@@ -85,6 +85,9 @@ pub struct GatewayBackend {
     pub denied_target: String,
     /// Whether the default policy causes that denial, because no intention matches.
     pub is_denied_by_default: bool,
+    /// Whether no route forwards to it, because it is an authorization service or a mirror.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_hidden_from_clients: bool,
     /// Whether it is a Kubernetes Service without mesh pods. No mTLS or intention applies to it.
     pub is_outside_mesh: bool,
 }
@@ -99,9 +102,15 @@ pub struct GatewayListener {
     pub has_tls: bool,
     #[serde(rename = "RedirectsToHTTPS")]
     pub redirects_to_https: bool,
+    /// Whether the gateway forwards the client's TLS unchanged. Set only in a [`GatewayRoute`].
+    #[serde(rename = "PassesTLSThrough", skip_serializing_if = "std::ops::Not::not")]
+    pub passes_tls_through: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub requires_client_certificate: bool,
 }
 
-/// One route of a listener. A TCP listener has one route without hosts.
+/// One route of a listener. A TCP listener has one route without hosts, and a TLS listener one for
+/// each server name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct GatewayRoute {
@@ -109,7 +118,7 @@ pub struct GatewayRoute {
     pub hosts: Vec<String>,
     /// The label of an API gateway's HTTP rule, such as `ROUTE/RULE`. Empty for other routes.
     pub name: String,
-    /// The HTTPRoute or GRPCRoute that has the rule. Set only in a [`GatewayExplanation`].
+    /// The Kubernetes route that has the rule. Set only in a [`GatewayExplanation`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kubernetes_route: Option<RecordKey>,
     /// The conditions in words. Empty if the route matches every request.
@@ -128,6 +137,9 @@ pub struct GatewayRoute {
     /// The `x-lictor-reason` if the gateway refuses every request of the route.
     pub refusal: String,
     pub splits: Vec<GatewaySplit>,
+    /// The backends that get copies, each with its share of all requests.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mirrors: Vec<GatewaySplit>,
 }
 
 /// One weighted backend of a route.
@@ -141,6 +153,9 @@ pub struct GatewaySplit {
     pub error_status: u32,
     /// See [`GatewayBackend::is_outside_mesh`].
     pub is_outside_mesh: bool,
+    /// Set if the gateway opens TLS to the application.
+    #[serde(rename = "TLSServerName", skip_serializing_if = "String::is_empty")]
+    pub tls_server_name: String,
 }
 
 /// An unhealthy status condition of an `api-gateway`, `http-route` or `tcp-route` entry.
@@ -197,14 +212,15 @@ pub struct UnusableAuthorizer {
 }
 
 impl GatewayRoute {
-    /// Returns whether some traffic of the route goes to `service`.
+    /// Returns whether some traffic of the route goes to `service`, which may be a mirror.
     pub fn forwards_to(&self, service: &str) -> bool {
         let forwards = |split: &GatewaySplit| {
             split.service.eq_ignore_ascii_case(service)
                 && split.percent > 0.0
                 && split.error_status == 0
         };
-        self.redirect_status == 0 && self.refusal.is_empty() && self.splits.iter().any(forwards)
+        let mut backends = self.splits.iter().chain(&self.mirrors);
+        self.redirect_status == 0 && self.refusal.is_empty() && backends.any(forwards)
     }
 }
 

@@ -35,6 +35,10 @@ pub const CLIENTS_LEVEL: u32 = 17;
 pub const SERVICE_PARENTS_LEVEL: u32 = 17;
 /// The feature level from which servers store a [`PolicyRecord`] and the references to it.
 pub const POLICIES_LEVEL: u32 = 17;
+/// The feature level from which servers store TLS listeners, CAs, TLS backends and mirrors.
+pub const TLS_LEVEL: u32 = 17;
+/// Maximum number of listeners of one gateway, including those of its ListenerSets.
+pub const MAX_LISTENERS: usize = 1024;
 /// Added for each route, split and host, which need far more memory than their encoded size.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -45,6 +49,7 @@ pub type ObjectName = RouteName;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RecordKind {
     Secret,
+    ConfigMap,
     /// Also the `ExternalAuth` filter of a route's rule.
     GatewayAccessPolicy,
     Gateway,
@@ -54,6 +59,8 @@ pub enum RecordKind {
     GrpcRoute,
     #[serde(rename = "TCPRoute")]
     TcpRoute,
+    #[serde(rename = "TLSRoute")]
+    TlsRoute,
 }
 
 /// Identifies a record within one Kubernetes cluster.
@@ -71,6 +78,8 @@ pub enum Record {
     Gateway(GatewayRecord),
     Route(RouteRecord),
     Policy(Box<PolicyRecord>),
+    /// The CA certificates of a ConfigMap, in PEM format.
+    CaBundle(String),
 }
 
 /// Access rules for the listeners and routes that refer to the record.
@@ -94,10 +103,27 @@ pub struct CertificateRecord {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct GatewayRecord {
-    /// The accepted listeners. Those on one port have the same protocol and different hostnames.
+    /// The accepted listeners. Those on one port have different hostnames, and
+    /// [compatible](ListenerProtocol::can_share_port) protocols.
     pub listeners: Vec<ListenerRecord>,
     #[serde(skip_serializing_if = "is_default")]
     pub clients: ClientsRecord,
+    /// At most one for each port.
+    #[serde(skip_serializing_if = "is_default")]
+    pub client_validations: Vec<ClientValidation>,
+    /// The Secret with the certificate that the gateway presents to TLS backends.
+    #[serde(skip_serializing_if = "is_default")]
+    pub backend_certificate: Option<ObjectName>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ClientValidation {
+    pub ports: Vec<u16>,
+    /// The names of [`Record::CaBundle`]s.
+    pub ca_bundles: Vec<ObjectName>,
+    /// Whether clients without a valid certificate are admitted too.
+    pub is_optional: bool,
 }
 
 /// The load balancers in front of all listeners, as in the `Clients` of a config entry.
@@ -118,8 +144,8 @@ pub struct ListenerRecord {
     /// A name or `*.SUFFIX`, in lower case. Empty matches all hosts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hostname: String,
-    /// The Secrets that the listener may use. An HTTPS listener without one serves no route, but
-    /// still keeps its hosts from the other listeners of its port.
+    /// The Secrets that the listener may use. Without one, a listener that terminates TLS serves no
+    /// route. It still keeps its hosts from the other listeners of its port.
     #[serde(default, skip_serializing_if = "is_default")]
     pub certificates: Vec<ObjectName>,
     /// The [`PolicyRecord`]s for all routes of the listener.
@@ -133,9 +159,13 @@ pub enum ListenerProtocol {
     Http,
     Https,
     Tcp,
+    /// Terminates TLS, and routes the connection by its server name.
+    Tls,
+    /// Routes the connection by its server name, and forwards TLS unchanged.
+    Passthrough,
 }
 
-/// An HTTPRoute, GRPCRoute or TCPRoute with at least one accepted parent.
+/// An HTTPRoute, GRPCRoute, TCPRoute or TLSRoute with at least one accepted parent.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteRecord {
@@ -143,11 +173,11 @@ pub struct RouteRecord {
     pub created: i64,
     /// At most one for each listener.
     pub attachments: Vec<Attachment>,
-    /// A TCPRoute has one rule, of which only the splits are used.
+    /// A TCPRoute or TLSRoute has one rule, of which only the splits are used.
     pub rules: Vec<RouteRule>,
-    /// The backends of all splits, sorted and without duplicates.
+    /// The backends of all splits and mirrors, sorted and without duplicates.
     pub backends: Vec<BackendReference>,
-    /// Sorted and without duplicates. A TCPRoute has none.
+    /// Sorted and without duplicates. A TCPRoute or TLSRoute has none.
     #[serde(skip_serializing_if = "is_default")]
     pub services: Vec<ServiceParent>,
 }
@@ -171,13 +201,17 @@ pub struct Attachment {
     /// The route's hostnames, intersected with the listener's. Empty for all hosts of the listener.
     #[serde(skip_serializing_if = "is_default")]
     pub hostnames: Vec<String>,
+    /// Whether the hosts deny all requests, because the gateway has no room for the route's
+    /// protected rules. Without `hostnames`, this closes the whole listener.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_closed: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RouteRule {
-    /// The rule applies if any of these matches. Never empty, except in a TCPRoute. Path prefixes
-    /// match whole segments.
+    /// The rule applies if any of these matches. Never empty in an HTTPRoute or GRPCRoute. Path
+    /// prefixes match whole segments.
     pub matches: Vec<Encoded<v1::HttpMatch>>,
     /// Has no `match`. The `backend` of a split is a [`BackendReference::id`], or empty if the split
     /// has an `error_status`. The servers set each split's `service`.
@@ -200,6 +234,22 @@ pub struct BackendReference {
     pub port: u16,
     /// `Http` defers to the protocol of a mesh service.
     pub protocol: PortProtocol,
+    /// Only gateways can use a backend with this field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tls: Option<Arc<BackendTls>>,
+}
+
+/// The settings of a BackendTLSPolicy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct BackendTls {
+    pub server_name: String,
+    /// The names of [`Record::CaBundle`]s in the namespace of the Service.
+    pub ca_bundles: Vec<String>,
+    pub includes_system_cas: bool,
+    /// If one of these two lists has an item, they replace `server_name` in the verification.
+    pub dns_names: Vec<String>,
+    pub uris: Vec<String>,
 }
 
 /// A protobuf message, which is serialized as its encoding in base64.
@@ -261,12 +311,38 @@ impl RecordKind {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Secret => "Secret",
+            Self::ConfigMap => "ConfigMap",
             Self::GatewayAccessPolicy => "GatewayAccessPolicy",
             Self::Gateway => "Gateway",
             Self::HttpRoute => "HTTPRoute",
             Self::GrpcRoute => "GRPCRoute",
             Self::TcpRoute => "TCPRoute",
+            Self::TlsRoute => "TLSRoute",
         }
+    }
+
+    /// Returns whether this is a kind of route that forwards whole connections.
+    pub fn routes_connections(self) -> bool {
+        matches!(self, Self::TcpRoute | Self::TlsRoute)
+    }
+}
+
+impl ListenerProtocol {
+    /// Returns whether connections start with a TLS handshake.
+    pub fn has_server_name(self) -> bool {
+        matches!(self, Self::Https | Self::Tls | Self::Passthrough)
+    }
+
+    pub fn terminates_tls(self) -> bool {
+        matches!(self, Self::Https | Self::Tls)
+    }
+
+    pub fn is_http(self) -> bool {
+        matches!(self, Self::Http | Self::Https)
+    }
+
+    pub fn can_share_port(self, other: Self) -> bool {
+        self == other || self.has_server_name() && other.has_server_name()
     }
 }
 
@@ -284,27 +360,52 @@ impl Record {
 
     fn has_policies(&self) -> bool {
         match self {
-            Self::Certificate(_) => false,
+            Self::Certificate(_) | Self::CaBundle(_) => false,
             Self::Gateway(gateway) => gateway.listeners.iter().any(|it| !it.policies.is_empty()),
-            Self::Route(route) => route.rules.iter().any(|it| !it.policies.is_empty()),
+            Self::Route(route) => {
+                route.has_policies() || route.attachments.iter().any(|it| it.is_closed)
+            }
             Self::Policy(_) => true,
+        }
+    }
+
+    fn needs_tls_level(&self) -> bool {
+        use ListenerProtocol::{Passthrough, Tls};
+        match self {
+            Self::Certificate(_) | Self::Policy(_) => false,
+            Self::CaBundle(_) => true,
+            Self::Gateway(gateway) => {
+                gateway.listeners.iter().any(|it| matches!(it.protocol, Tls | Passthrough))
+                    || !gateway.client_validations.is_empty()
+                    || gateway.backend_certificate.is_some()
+            }
+            Self::Route(route) => {
+                let mut splits = route.rules.iter().flat_map(|rule| &rule.actions.0.splits);
+                route.backends.iter().any(|it| it.tls.is_some())
+                    || splits.any(|it| !it.mirrors.is_empty())
+            }
         }
     }
 
     pub fn as_route(&self) -> Option<&RouteRecord> {
         match self {
             Self::Route(route) => Some(route),
-            Self::Certificate(_) | Self::Gateway(_) | Self::Policy(_) => None,
+            _ => None,
         }
     }
+}
 
+impl RecordUpdate {
     /// Returns the feature level of the record's optional parts, if it has any.
     pub fn feature_level(&self) -> Option<u32> {
-        let has_services = self.as_route().is_some_and(|route| !route.services.is_empty());
+        let Self { key, record, .. } = self;
+        let has_services = record.as_route().is_some_and(|route| !route.services.is_empty());
+        let needs_tls_level = key.kind == RecordKind::TlsRoute || record.needs_tls_level();
         has_services
             .then_some(SERVICE_PARENTS_LEVEL)
-            .or(self.has_clients().then_some(CLIENTS_LEVEL))
-            .or(self.has_policies().then_some(POLICIES_LEVEL))
+            .or(record.has_clients().then_some(CLIENTS_LEVEL))
+            .or(record.has_policies().then_some(POLICIES_LEVEL))
+            .or(needs_tls_level.then_some(TLS_LEVEL))
     }
 }
 
@@ -324,12 +425,20 @@ impl CertificateRecord {
 }
 
 impl RouteRecord {
+    pub fn has_policies(&self) -> bool {
+        self.rules.iter().any(|rule| !rule.policies.is_empty())
+    }
+
     /// Estimates how much the route adds to the configuration of `gateway`. Each host has its own
     /// copy of the rules, and each match has its own copy of its rule's actions.
     pub fn bytes_on(&self, gateway: &ObjectName) -> usize {
-        let own = self.attachments.iter().filter(|it| it.gateway == *gateway);
+        let own = self.attachments.iter().filter(|it| it.gateway == *gateway && !it.is_closed);
         let hosts: usize = own.map(|it| it.hostnames.len().max(1)).sum();
-        let of_backends = 4 * OVERHEAD_BYTES * self.backends.len();
+        if hosts == 0 {
+            return 0;
+        }
+        let of_tls: usize = self.backends.iter().flat_map(|it| &it.tls).map(|it| it.bytes()).sum();
+        let of_backends = 4 * OVERHEAD_BYTES * self.backends.len() + of_tls;
         self.rule_bytes().saturating_mul(hosts).saturating_add(of_backends)
     }
 
@@ -337,9 +446,9 @@ impl RouteRecord {
         let of_rule = |rule: &RouteRule| {
             let Encoded(actions) = &rule.actions;
             let of_policies = rule.policies.iter().map(|it| it.namespace.len() + it.name.len());
-            let of_actions = actions.encoded_len()
-                + of_policies.sum::<usize>()
-                + OVERHEAD_BYTES * (1 + actions.splits.len());
+            let targets: usize = actions.splits.iter().map(|it| 1 + it.mirrors.len()).sum();
+            let of_actions =
+                actions.encoded_len() + of_policies.sum::<usize>() + OVERHEAD_BYTES * (1 + targets);
             let of_matches: usize = rule.matches.iter().map(|it| it.0.encoded_len()).sum();
             of_matches + of_actions * rule.matches.len().max(1)
         };
@@ -350,8 +459,19 @@ impl RouteRecord {
 impl BackendReference {
     /// Returns the ID of the backend's upstream, such as `shop/web:80:http`.
     pub fn id(&self) -> String {
-        let protocol = self.protocol.as_str();
-        format!("{}/{}:{}:{protocol}", self.service.namespace, self.service.name, self.port)
+        let Self { service: ObjectName { namespace, name }, port, protocol, tls } = self;
+        let suffix = if tls.is_some() { ":tls" } else { "" };
+        format!("{namespace}/{name}:{port}:{}{suffix}", protocol.as_str())
+    }
+}
+
+impl BackendTls {
+    /// Returns an upper bound of the size in JSON and in a gateway's configuration.
+    pub fn bytes(&self) -> usize {
+        let lists = self.ca_bundles.iter().chain(&self.dns_names).chain(&self.uris);
+        // JSON escapes some characters of a URI.
+        let of_texts: usize = lists.chain([&self.server_name]).map(|it| 2 * it.len() + 4).sum();
+        of_texts + 4 * OVERHEAD_BYTES
     }
 }
 

@@ -5,6 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::mesh::v1::reported_problem::Code;
 
+const CHECK_CA: &str = "check its token and the servers' CA; its log has the cause";
+const CHECK_APPLICATION: &str = "check whether the called application hangs, unless these calls are \
+                                 long polls, idle consumers or uploads";
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ProxyProblem {
@@ -54,6 +58,8 @@ pub enum ProxyProblemCode {
     IdentityUnusable,
     /// The keys of a JWT provider cannot be loaded.
     KeySetUnusable,
+    /// A gateway or its agent is too old for access rules or TLS settings, so their routes are closed.
+    GatewayOutdated,
     /// Envoy has an open connection from a revoked certificate.
     RevokedCaller,
     /// The proxy passes its health checks but does not respond to the servers.
@@ -65,6 +71,8 @@ pub enum ProxyProblemCode {
     CallWaits,
     /// A gateway denies the routes of an access policy that it cannot apply.
     AccessPolicyUnusable,
+    /// A gateway lacks the CAs or the client certificate for a backend that needs TLS.
+    BackendTlsUnusable,
     /// Like `Disconnected`, while older servers cannot confirm their Envoys.
     Unconfirmed,
     /// No certificate of a listener has its hostname.
@@ -88,9 +96,6 @@ impl ProxyProblem {
     pub fn new(code: ProxyProblemCode) -> Self {
         use ProblemVerdict::{Broken, Unknown, Warning};
         use ProxyProblemCode as Code;
-        const CHECK_CA: &str = "check its token and the servers' CA; its log has the cause";
-        const CHECK_APPLICATION: &str = "check whether the called application hangs, unless these \
-                                         calls are long polls, idle consumers or uploads";
         let (verdict, effect, fix) = match code {
             Code::AccessWithdrawn => (
                 Broken,
@@ -109,6 +114,9 @@ impl ProxyProblem {
                 "rejects valid JWTs",
                 "check the provider's key file, or its key server, URI and TrustedCA",
             ),
+            Code::GatewayOutdated => {
+                (Broken, "is too old for some routes, and denies them", "upgrade it and its agent")
+            }
             Code::RevokedCaller => (
                 Unknown,
                 "still has a connection from a revoked caller",
@@ -132,6 +140,9 @@ impl ProxyProblem {
                 "denies all requests of an access policy",
                 "correct the policy's rules or its references",
             ),
+            Code::BackendTlsUnusable => {
+                (Warning, "cannot use TLS to a backend", "correct its CAs or client certificate")
+            }
             Code::Unconfirmed => (
                 Warning,
                 "is not confirmed as connected",
@@ -176,6 +187,8 @@ impl From<Code> for ProxyProblemCode {
             Code::KeySetUnusable => Self::KeySetUnusable,
             Code::RevokedCaller => Self::RevokedCaller,
             Code::AccessPolicyUnusable => Self::AccessPolicyUnusable,
+            Code::BackendTlsUnusable => Self::BackendTlsUnusable,
+            Code::GatewayOutdated => Self::GatewayOutdated,
             Code::CallsHang => Self::CallsHang,
             Code::CallWaits => Self::CallWaits,
             Code::CertificateMismatch => Self::CertificateMismatch,

@@ -178,6 +178,7 @@ impl TestAgent {
             supports_address_guard: true,
             supports_attached_routes: true,
             supports_access_policies: true,
+            supports_gateway_tls: true,
             key_directories: Vec::new(),
         };
         Ok(self.client.clone().watch(request).await?.into_inner())

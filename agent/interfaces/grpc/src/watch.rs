@@ -9,6 +9,7 @@
 //!
 //! INVARIANT: responses are never logged, because those of a gateway contain private keys.
 
+mod outdated;
 mod protected_addresses;
 
 use std::{sync::Arc, time::Duration};
@@ -44,7 +45,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use self::protected_addresses::AddressUpdates;
+use self::{outdated::OutdatedGateway, protected_addresses::AddressUpdates};
 use super::{
     ResponseStream,
     admission::not_a_server,
@@ -70,6 +71,7 @@ pub(super) struct Watch {
     server_policy: DefaultPolicy,
     client_policy: Option<DefaultPolicy>,
     plan: UpstreamPlan,
+    outdated: OutdatedGateway,
     /// Watches the credential, the registration and the inputs of [`proxy::compile`].
     config_inputs: Subscription,
     /// Watches the inputs of [`UpstreamPlan::compile`].
@@ -181,6 +183,7 @@ impl Watch {
             server_policy: agent.default_policy(),
             client_policy,
             plan: UpstreamPlan::default(),
+            outdated: OutdatedGateway::default(),
             config_inputs: Subscription::new(agent.store.clone()),
             upstream_inputs: Subscription::new(agent.store.clone()),
             is_plaintext: true,
@@ -262,6 +265,7 @@ impl Watch {
             tokio::select! {
                 () = self.config_inputs.changed() => {}
                 () = self.upstream_inputs.changed() => {}
+                () = self.outdated.report(&self.server, &self.target) => {}
                 // No other reloadable setting affects sidecars.
                 _ = reloaded.wait_for(|_| self.agent.default_policy() != self.server_policy) => {}
                 () = self.server.wait_for_leader_loss() => {
@@ -343,6 +347,7 @@ impl Watch {
             supports_address_guard: self.request.supports_address_guard,
             supports_attached_routes: self.request.supports_attached_routes,
             supports_access_policies: self.request.supports_access_policies,
+            supports_gateway_tls: self.request.supports_gateway_tls,
             key_directories: &self.request.key_directories,
             node: self.target.node(),
             viewer: viewer.as_ref(),
@@ -359,6 +364,7 @@ impl Watch {
                 add_agent_settings(agent, state, &mut config_topics, &self.target, &mut compiled);
                 (config, self.plan) = (Some(compiled), plan);
             }
+            self.outdated.set(config.iter().flat_map(|it| &it.gateway).any(|it| it.lacks_features));
             self.config_inputs.follow(config_topics, state);
         }
         let upstreams =
@@ -369,15 +375,19 @@ impl Watch {
         self.remote_services.lease(&mut self.leases, subject.service(), &upstreams.remote_services);
         let omits_rules = upstreams.omits_http_rules || config.iter().any(|it| it.omits_http_rules);
         if omits_rules && !std::mem::replace(&mut self.has_logged_omitted_rules, true) {
-            tracing::warn!(
-                service = subject.service(),
-                node = options.node,
-                "a sidecar or its client agent does not support HTTP, so its HTTP routes, L7 \
-                 permissions, limits and ext-authz are not applied; upgrade both"
-            );
+            log_omitted_rules(&self.target);
         }
         Ok(Some(Compiled { config, upstreams, index: state.index }))
     }
+}
+
+fn log_omitted_rules(target: &Target) {
+    tracing::warn!(
+        service = target.subject().service(),
+        node = target.node(),
+        "a sidecar or its client agent does not support HTTP, so its HTTP routes, L7 permissions, \
+         limits and ext-authz are not applied; upgrade both"
+    );
 }
 
 /// Returns whether any hop of a call is a plaintext connection beyond loopback.

@@ -51,6 +51,15 @@ impl Agent {
         known.union(&failed).filter(|name| !alive.contains(*name)).cloned().collect()
     }
 
+    /// Returns another datacenter with a server that cannot store the access rules of gateways.
+    pub fn datacenter_without_access_rules(&self) -> Option<String> {
+        let members = self.pools.wan.as_ref().map(Pool::members).unwrap_or_default();
+        let mut others = members.iter().filter(|it| it.datacenter() != self.forwarder.datacenter());
+        let old = others
+            .find(|it| it.status != MemberStatus::Left && lacks_access_rules(it.tag("lictor")));
+        old.map(|member| member.datacenter().to_owned())
+    }
+
     /// Returns whether this is the agent's own datacenter, or the WAN pool has one of its servers.
     pub(crate) fn has_datacenter(&self, name: &str) -> bool {
         name == self.forwarder.datacenter() || self.gossiped_datacenters().has_server_in(name)
@@ -86,5 +95,22 @@ impl Agent {
         server.propose(Command::Replication(Box::new(command))).await?;
         tracing::info!(datacenter = name, is_known, "datacenter recorded");
         Ok(true)
+    }
+}
+
+/// `version` is the gossip tag of a server. The first releases have none.
+fn lacks_access_rules(version: &str) -> bool {
+    let mut numbers = version.split('.').map(|it| it.parse::<u32>().unwrap_or(0));
+    [numbers.next(), numbers.next()].map(Option::unwrap_or_default) < [0, 5]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_older_versions_lack_access_rules() {
+        let versions = ["", "0.1.0", "0.4.9", env!("CARGO_PKG_VERSION"), "0.10.0", "1.0.0-rc1"];
+        assert_eq!(versions.map(lacks_access_rules), [true, true, true, false, false, false]);
     }
 }

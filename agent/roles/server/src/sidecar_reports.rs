@@ -17,7 +17,7 @@ use lictor_api::{
     },
     names::{fold, prefix},
     server::v1::{ReportingProxy, StoreSidecarReportRequest},
-    types::proxy_problem::ProxyProblem,
+    types::proxy_problem::{ProxyProblem, ProxyProblemCode},
 };
 use lictor_consensus::ConsensusError;
 use parking_lot::MutexGuard;
@@ -29,7 +29,7 @@ use super::Server;
 /// A report expires after its sidecar has missed three periodic reports.
 const REPORT_LIFETIME: Duration = REPORT_PERIOD.saturating_mul(3);
 /// A proxy without access retries sooner. Envoy's longest pause is 30 seconds.
-const WITHDRAWAL_LIFETIME: Duration = Duration::from_secs(45);
+const OBSERVED_LIFETIME: Duration = Duration::from_secs(45);
 /// Approximate memory limit for all reports. Above the limit, the oldest reports are evicted.
 const MAX_TOTAL_REPORT_BYTES: usize = 16 * 1024 * 1024;
 /// Estimated memory that a report uses in addition to its strings and failures.
@@ -72,9 +72,9 @@ pub(crate) struct SidecarReportStore {
     /// The keys of `by_proxy`, sorted by the expiry of their reports.
     by_expiry: BTreeSet<(Instant, ProxyKey)>,
     total_bytes: usize,
-    /// The registered proxies without access, each with an expiry. They are apart from the reports,
-    /// so that a stolen token cannot replace the status of a working proxy.
-    withdrawn: BTreeMap<ProxyKey, (Instant, ProxyProblem)>,
+    /// The problems that servers report for proxies, each with an expiry. They are apart from the
+    /// reports, so that a stolen token cannot replace the status of a working proxy.
+    observed: BTreeMap<ProxyKey, (Instant, ProxyProblem)>,
 }
 
 impl SidecarReportStore {
@@ -85,13 +85,13 @@ impl SidecarReportStore {
             .status
             .iter()
             .flat_map(|it| &it.problems)
-            .find(|it| it.code() == Code::AccessWithdrawn)
+            .find(|it| matches!(it.code(), Code::AccessWithdrawn | Code::GatewayOutdated))
         {
             let (node, proxy_id) = key.clone();
             let problem =
                 ProxyProblem { node, proxy_id, ..read_problem(&request.service, problem) };
-            if self.withdrawn.insert(key, (now + WITHDRAWAL_LIFETIME, problem)).is_none() {
-                self.withdrawn.retain(|_, (expires, _)| *expires > now);
+            if self.observed.insert(key, (now + OBSERVED_LIFETIME, problem)).is_none() {
+                self.observed.retain(|_, (expires, _)| *expires > now);
             }
             return;
         }
@@ -266,12 +266,18 @@ impl Server {
         self.lock_sidecar_reports().problem_reports(service, is_problem, Instant::now())
     }
 
-    /// Marks the Envoys among `proxies`, and returns their problems and those of the proxies without access.
+    /// Marks the Envoys among `proxies`, and returns their problems and those that servers have observed.
     pub(crate) fn read_statuses(&self, proxies: &mut [ReportingProxy]) -> Vec<ProxyProblem> {
         let (mut store, mut problems) = (self.lock_sidecar_reports(), Vec::new());
         for ReportingProxy { node, proxy_id, is_envoy, .. } in proxies {
             let key = (node.clone(), proxy_id.clone());
-            store.withdrawn.remove(&key);
+            if store
+                .observed
+                .get(&key)
+                .is_some_and(|it| it.1.code == ProxyProblemCode::AccessWithdrawn)
+            {
+                store.observed.remove(&key);
+            }
             let Some(stored) = store.by_proxy.get(&key) else {
                 continue;
             };
@@ -283,8 +289,8 @@ impl Server {
                 ..read_problem(service, problem)
             }));
         }
-        store.withdrawn.retain(|_, (expires, _)| *expires > Instant::now());
-        problems.extend(store.withdrawn.values().map(|it| it.1.clone()));
+        store.observed.retain(|_, (expires, _)| *expires > Instant::now());
+        problems.extend(store.observed.values().map(|it| it.1.clone()));
         problems
     }
 

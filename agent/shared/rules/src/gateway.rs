@@ -11,6 +11,7 @@ mod networks;
 mod path_change;
 mod redirect;
 mod route;
+mod sections;
 #[cfg(test)]
 mod tests;
 
@@ -19,9 +20,10 @@ pub use self::{
     cors::{Cors, preflight_method},
     forwarded::{Client, FORWARDED_HOST, ForwardingTrust},
     hosts::{HostMap, HostPattern},
-    matches::RouteMatches,
+    matches::{RouteMatches, has_lower_case_path, ignoring_case},
     networks::NetworkFilter,
     path_change::{PathChange, has_dot_segment},
     redirect::Redirect,
-    route::{Guard, Route, Split, check_route, check_usable_route, is_acme_route},
+    route::{Guard, Mirror, Route, Split, check_route, check_usable_route, is_acme_route},
+    sections::Sections,
 };

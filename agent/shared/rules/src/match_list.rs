@@ -102,15 +102,22 @@ impl MatchList {
         request: &Parts,
         settings: &v1::RequestNormalization,
     ) -> impl Iterator<Item = usize> + use<> {
-        let literal = Reading::normalized(request, settings);
-        let first = self.first_match_of(&literal);
-        let readings = literal.other_paths(settings);
-        let mut others: Vec<usize> =
-            readings.iter().filter_map(|it| self.first_match_of(it)).collect();
+        let first = self.first_match_of(&Reading::normalized(request, settings));
+        let mut others = self.other_matches(request, settings);
         others.retain(|position| Some(*position) != first);
         others.sort_unstable();
         others.dedup();
         first.into_iter().chain(others)
+    }
+
+    /// Like [`Self::first_matches`], but without the path as it stands. Positions can repeat.
+    pub(crate) fn other_matches(
+        &self,
+        request: &Parts,
+        settings: &v1::RequestNormalization,
+    ) -> Vec<usize> {
+        let readings = Reading::normalized(request, settings).other_paths(settings);
+        readings.iter().filter_map(|it| self.first_match_of(it)).collect()
     }
 
     pub(crate) fn first_match_of(&self, reading: &Reading<'_>) -> Option<usize> {

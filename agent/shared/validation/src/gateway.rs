@@ -15,7 +15,7 @@ mod tls;
 use lictor_api::types::config_entry::{AccessRules, JwtRequirement};
 use lictor_rules::gateway::access_policy;
 
-pub use self::certificates::check_key_pair;
+pub use self::certificates::{check_key_pair, is_ca_bundle};
 pub(crate) use self::{
     certificates::{check_certificate_files, check_inline_certificate},
     links::{check_destination, check_terminating_gateway, terminating_gateway_mistakes},

@@ -15,7 +15,7 @@ mod request_rules;
 use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry};
 
 pub use self::{
-    gateway::check_key_pair,
+    gateway::{check_key_pair, is_ca_bundle},
     mistakes::{MAX_WARNINGS, likely_mistakes},
     quote::{printable, quote},
     request_rules::check_source,

@@ -52,8 +52,9 @@ pub(crate) fn routes_by_port<'a>(
 }
 
 impl<'a> PortRoutes<'a> {
+    /// Omits the backends that need TLS, which only a Gateway among the route's parents can use.
     pub(crate) fn backends(&self) -> impl Iterator<Item = &'a BackendReference> {
-        self.0.iter().flat_map(|it| &it.route.backends)
+        self.0.iter().flat_map(|it| &it.route.backends).filter(|it| it.tls.is_none())
     }
 
     /// Returns the limit that keeps open routes from a pod in `namespace`.
@@ -78,6 +79,7 @@ impl<'a> PortRoutes<'a> {
         for split in routes.iter_mut().flat_map(|route| &mut route.splits) {
             if !backends.contains_key(&split.backend) {
                 split.backend.clear();
+                split.error_status = if split.error_status == 0 { 500 } else { split.error_status };
             }
         }
         sort_by_precedence(&mut routes);

@@ -17,6 +17,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tls_settings;
 
 use std::collections::BTreeSet;
 

@@ -190,6 +190,7 @@ pub struct CompileOptions<'a> {
     pub supports_attached_routes: bool,
     /// Whether a gateway applies access policies. If not, it denies their routes.
     pub supports_access_policies: bool,
+    pub supports_gateway_tls: bool,
     /// The directories from which a terminating gateway may read private keys.
     pub key_directories: &'a [String],
     /// The catalog node of a registered proxy. The node may supply the proxy's locality.

@@ -1,4 +1,7 @@
 //! Keeps routes within the size limits of the servers and the gateways.
+//!
+//! INVARIANT: the requests of a protected route never reach a broader route. If the route exceeds
+//! a limit, its hosts deny all requests.
 
 use std::collections::BTreeSet;
 
@@ -15,18 +18,42 @@ pub(super) const LIMIT_EXCEEDED: &str = "LimitExceeded";
 /// More than the JSON around the values of a record, a rule, a match, an attachment or a backend.
 const JSON_OVERHEAD_BYTES: usize = 96;
 
-/// Counts a route against the limits. Rejects the parents that have no room for it, and removes
-/// their attachments.
+/// Counts a route against the limits. Rejects the parents that have no room for it, and removes or
+/// closes their attachments.
 pub(super) fn admit(
     record: &mut RouteRecord,
     parents: &mut [Parent<'_>],
     gateways: &mut [ManagedGateway<'_>],
 ) {
+    let is_protected = record.has_policies();
+    let indexes = BTreeSet::from_iter(parents.iter().map(|parent| parent.gateway));
+    let mut refuse = |record: &mut RouteRecord,
+                      gateway: Option<(usize, &ObjectName)>,
+                      message: String| {
+        let effect = if is_protected {
+            "; its hosts deny all requests, because it has access rules"
+        } else {
+            ""
+        };
+        let own =
+            parents.iter_mut().filter(|it| gateway.is_none_or(|(index, _)| index == it.gateway));
+        for parent in own.filter(|parent| parent.bindings.is_ok()) {
+            parent.bindings = Err(Problem::new(LIMIT_EXCEEDED, format!("{message}{effect}")));
+        }
+        record.attachments.retain_mut(|it| {
+            it.is_closed |= gateway.is_none_or(|(_, name)| *name == it.gateway);
+            is_protected || !it.is_closed
+        });
+    };
     if let Err(message) = check_size(record) {
-        reject(parents.iter_mut(), &message);
-        record.attachments.clear();
+        refuse(record, None, message);
+        (record.rules, record.backends) = Default::default();
+        if is_too_large(record) {
+            record.attachments.iter_mut().for_each(|it| it.hostnames.clear());
+        }
+        return;
     }
-    for index in parents.iter().map(|parent| parent.gateway).collect::<BTreeSet<_>>() {
+    for index in indexes {
         let gateway = &mut gateways[index];
         let is_attached = record.attachments.iter().any(|it| it.gateway == gateway.name);
         if gateway.rejection.is_some() || !is_attached {
@@ -43,14 +70,7 @@ pub(super) fn admit(
             quote(&gateway.key.1),
             MAX_GATEWAY_BYTES >> 20
         );
-        reject(parents.iter_mut().filter(|parent| parent.gateway == index), &message);
-        record.attachments.retain(|it| it.gateway != gateway.name);
-    }
-}
-
-fn reject<'a, 'b: 'a>(parents: impl Iterator<Item = &'a mut Parent<'b>>, message: &str) {
-    for parent in parents.filter(|parent| parent.bindings.is_ok()) {
-        parent.bindings = Err(Problem::new(LIMIT_EXCEEDED, message));
+        refuse(record, Some((index, &gateway.name)), message);
     }
 }
 
@@ -65,7 +85,9 @@ pub(super) fn check_size(record: &RouteRecord) -> Result<(), String> {
 }
 
 fn is_too_large(record: &RouteRecord) -> bool {
-    let limit = MAX_RECORD_BYTES - r#"{"Route":}"#.len();
+    let of_closing = record.attachments.len() * r#","IsClosed":true"#.len();
+    let of_closing = if record.has_policies() { of_closing } else { 0 };
+    let limit = MAX_RECORD_BYTES.saturating_sub(r#"{"Route":}"#.len() + of_closing);
     json_bound(record) > limit && !serde_json::to_vec(record).is_ok_and(|json| json.len() <= limit)
 }
 
@@ -84,5 +106,6 @@ fn json_bound(record: &RouteRecord) -> usize {
         bytes += attachment.hostnames.iter().map(|it| it.len() + r#""","#.len()).sum::<usize>();
     }
     bytes += record.services.iter().map(|parent| of_name(&parent.service)).sum::<usize>();
+    bytes += record.backends.iter().flat_map(|it| &it.tls).map(|it| it.bytes()).sum::<usize>();
     bytes + record.backends.iter().map(|backend| of_name(&backend.service)).sum::<usize>()
 }

@@ -19,7 +19,7 @@ use crate::{
     route::Route,
 };
 
-/// A reference to a Gateway of this controller.
+/// A reference to a Gateway of this controller, or to one of its ListenerSets.
 pub(super) struct Parent<'a> {
     pub(super) reference: &'a ParentReference,
     /// The position among the Gateways.
@@ -35,16 +35,17 @@ pub(super) struct Binding<'a> {
     pub(super) hostnames: Vec<&'a str>,
 }
 
-/// `labels` are those of the route's namespace.
-pub(super) fn bind<'a>(
+/// `listeners` are those of the parent, with their positions. `labels` are those of the route's
+/// namespace.
+pub(super) fn bind<'a: 'l, 'l>(
     route: &'a Route,
     reference: &ParentReference,
-    listeners: &[Listener<'a>],
+    listeners: impl Iterator<Item = (usize, &'l Listener<'a>)>,
     labels: Option<&BTreeMap<String, String>>,
 ) -> Result<Vec<Binding<'a>>, Problem> {
     check_fields("parentRefs", &reference.unknown)?;
     let (mut bindings, mut is_selected, mut is_admitted) = (Vec::new(), false, false);
-    for (index, listener) in listeners.iter().enumerate() {
+    for (index, listener) in listeners {
         let spec = listener.spec;
         if reference.section_name.as_ref().is_some_and(|name| *name != spec.name)
             || reference.port.is_some_and(|port| port != spec.port)
@@ -70,12 +71,12 @@ pub(super) fn bind<'a>(
         bindings.push(Binding { listener: index, hostnames });
     }
     if !is_selected {
-        let message = "no listener of the Gateway has this sectionName and port: correct them";
+        let message = "no listener of the parent has this sectionName and port: correct them";
         Err(Problem::new("NoMatchingParent", message))
     } else if !is_admitted {
         let message = format!(
             "no selected listener allows the kind {} from the namespace {}: check the protocol \
-             and allowedRoutes of the Gateway's listeners",
+             and allowedRoutes of the parent's listeners",
             route.key.kind.as_str(),
             quote(&route.key.name.namespace)
         );
@@ -145,15 +146,16 @@ impl Parent<'_> {
     /// The specification also accepts a route that gets no traffic, so the message says why.
     fn describe_acceptance(&self, route: &Route, gateway: &ManagedGateway<'_>) -> String {
         let bindings = self.bindings.iter().flatten();
-        let mut listeners = bindings.map(|binding| &gateway.listeners[binding.listener]);
-        if gateway.rejection.is_some() || !listeners.clone().any(Listener::can_serve) {
-            return "the route is accepted, but its listeners do not serve: see the Gateway's status"
+        let mut listeners = bindings.map(|it| (&gateway.listeners[it.listener], &it.hostnames));
+        if gateway.rejection.is_some() || !listeners.clone().any(|(it, _)| it.can_serve()) {
+            return "the route is accepted, but its listeners do not serve: see the parent's status"
                 .to_owned();
         }
-        match listeners.find_map(|it| it.tcp_route.filter(|oldest| **oldest != route.key)) {
+        match listeners.find_map(|(it, hostnames)| it.older_route(&route.key, hostnames)) {
             Some(oldest) => format!(
-                "the route is accepted, but the older TCPRoute {} gets the connections of a \
-                 shared listener: use another listener",
+                "the route is accepted, but the older {} {} gets the connections of a shared \
+                 listener or hostname: use another one",
+                oldest.kind.as_str(),
                 quote_object(&oldest.name)
             ),
             None => "the route is accepted".to_owned(),

@@ -234,8 +234,10 @@ fn check_reference(route: &Route, reference: &ParentReference) -> Result<(), Pro
         let message = "a Service is in the core API group: set group: \"\" in parentRefs";
         return Err(Problem::new(NO_MATCHING_PARENT, message));
     }
-    if route.key.kind == RecordKind::TcpRoute {
-        let message = "a TCPRoute cannot attach to a Service: use a Gateway, or a ServiceResolver";
+    if route.key.kind.routes_connections() {
+        let kind = route.key.kind.as_str();
+        let message =
+            format!("a {kind} cannot attach to a Service: use a Gateway, or a ServiceResolver");
         return Err(Problem::unsupported(message));
     }
     Ok(())

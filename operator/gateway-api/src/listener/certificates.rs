@@ -1,4 +1,4 @@
-//! Resolves the certificates of one Gateway's listeners.
+//! Resolves the certificates of one Gateway: those of its listeners, and its client certificate.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,22 +12,24 @@ use lictor_validation::quote;
 
 use crate::{
     grants::Grants,
-    inputs::ObjectMap,
+    inputs::Documents,
     names::{object_name, quote_object},
-    objects::SecretReference,
+    objects::ObjectReferenceSpec,
     problem::{Problem, check_fields},
 };
 
-const INVALID: &str = "InvalidCertificateRef";
+pub(crate) const INVALID: &str = "InvalidCertificateRef";
 /// Maximum JSON size of the references in a gateway's record. The rest holds 64 listeners.
 const MAX_REFERENCE_BYTES: usize = MAX_RECORD_BYTES - (64 << 10);
 /// The JSON around the two names of a reference.
 const REFERENCE_OVERHEAD_BYTES: usize = 32;
 
+/// The kind and namespace of the object that has a reference.
+pub(crate) type Referrer<'a> = (&'a str, &'a str);
+
 pub(crate) struct Certificates<'a> {
-    namespace: &'a str,
     grants: &'a Grants<'a>,
-    secrets: &'a ObjectMap<Result<Arc<Record>, String>>,
+    secrets: &'a Documents,
     /// The Secrets that the listeners may use, whether they exist or not.
     pub(crate) permitted: BTreeSet<(String, String)>,
     /// The certificates of the accepted listeners.
@@ -37,28 +39,16 @@ pub(crate) struct Certificates<'a> {
 }
 
 impl<'a> Certificates<'a> {
-    /// `namespace` is that of the Gateway.
-    pub(crate) fn new(
-        namespace: &'a str,
-        grants: &'a Grants<'a>,
-        secrets: &'a ObjectMap<Result<Arc<Record>, String>>,
-    ) -> Self {
+    pub(crate) fn new(grants: &'a Grants<'a>, secrets: &'a Documents) -> Self {
         let (permitted, used) = (BTreeSet::new(), BTreeMap::new());
-        Self {
-            namespace,
-            grants,
-            secrets,
-            permitted,
-            used,
-            certificate_bytes: 0,
-            reference_bytes: 0,
-        }
+        Self { grants, secrets, permitted, used, certificate_bytes: 0, reference_bytes: 0 }
     }
 
-    /// Returns the usable certificates of an HTTPS listener, and the first problem.
-    pub(super) fn resolve(
+    /// Returns the usable certificates among `references`, and the first problem.
+    pub(crate) fn resolve(
         &mut self,
-        references: &[SecretReference],
+        from: Referrer<'_>,
+        references: &[ObjectReferenceSpec],
         is_accepted: bool,
     ) -> (Vec<ObjectName>, Option<Problem>) {
         if references.is_empty() {
@@ -67,7 +57,7 @@ impl<'a> Certificates<'a> {
         }
         let (mut names, mut problem) = (Vec::new(), None);
         for reference in references {
-            match self.find(reference) {
+            match self.find(from, reference) {
                 Ok((name, _)) if !is_accepted || names.contains(&name) => {}
                 Ok((name, record)) => match self.admit(&name, record) {
                     Ok(()) => names.push(name),
@@ -79,7 +69,11 @@ impl<'a> Certificates<'a> {
         (names, problem)
     }
 
-    fn find(&mut self, spec: &SecretReference) -> Result<(ObjectName, Arc<Record>), Problem> {
+    fn find(
+        &mut self,
+        from: Referrer<'_>,
+        spec: &ObjectReferenceSpec,
+    ) -> Result<(ObjectName, Arc<Record>), Problem> {
         check_fields("certificateRefs", &spec.unknown).map_err(|it| it.with_reason(INVALID))?;
         let kind = spec.kind.as_deref().unwrap_or("Secret");
         if !spec.group.is_empty() || kind != "Secret" {
@@ -89,8 +83,8 @@ impl<'a> Certificates<'a> {
             );
             return Err(Problem::new(INVALID, message));
         }
-        let name = object_name(spec.namespace.as_deref().unwrap_or(self.namespace), &spec.name);
-        self.grants.check((RecordKind::Gateway, self.namespace), "Secret", &name)?;
+        let name = object_name(spec.namespace.as_deref().unwrap_or(from.1), &spec.name);
+        self.grants.check(from, RecordKind::Secret.as_str(), &name)?;
         let key = (name.namespace.clone(), name.name.clone());
         self.permitted.insert(key.clone());
         let problem = match self.secrets.get(&key) {

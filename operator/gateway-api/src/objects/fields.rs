@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub const GROUP: &str = "gateway.networking.k8s.io";
+pub const LISTENER_SET: &str = "ListenerSet";
+pub const TLS_POLICY: &str = "BackendTLSPolicy";
 
 /// Fields without a type of their own. In a spec, they are reported as unsupported. In a status,
 /// they are written back unchanged.
@@ -40,7 +42,29 @@ pub struct RouteGroupKind {
     pub unknown: Fields,
 }
 
+/// A reference to a Secret or a ConfigMap.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ObjectReferenceSpec {
+    pub group: String,
+    pub kind: Option<String>,
+    pub namespace: Option<String>,
+    pub name: String,
+    #[serde(flatten)]
+    pub unknown: Fields,
+}
+
 impl ParentReference {
+    /// Returns the kind, namespace and name of a parent in the Gateway API's group.
+    pub(crate) fn target<'a>(
+        &'a self,
+        own_namespace: &'a str,
+    ) -> Option<(&'a str, &'a str, &'a str)> {
+        let kind = self.kind.as_deref().unwrap_or("Gateway");
+        let namespace = self.namespace.as_deref().unwrap_or(own_namespace);
+        (self.group.as_deref().unwrap_or(GROUP) == GROUP).then_some((kind, namespace, &self.name))
+    }
+
     /// The API server fills in the Gateway API's group if a reference omits its own.
     pub(crate) fn is_service(&self) -> bool {
         self.kind.as_deref() == Some("Service")

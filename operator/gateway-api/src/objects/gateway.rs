@@ -1,11 +1,14 @@
-//! The specs of GatewayClasses, Gateways, ReferenceGrants and policies.
+//! The specs of GatewayClasses, Gateways, ListenerSets and ReferenceGrants.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::{Deserialize, Serialize};
 
-use super::fields::{Fields, RouteGroupKind};
+use super::{
+    fields::{Fields, ObjectReferenceSpec, ParentReference, RouteGroupKind},
+    tls::GatewayTls,
+};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -62,28 +65,9 @@ pub struct AllowedListeners {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct GatewayTls {
-    pub frontend: FrontendTls,
-    pub backend: Fields,
-    #[serde(flatten)]
-    pub unknown: Fields,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct FrontendTls {
-    pub default: Fields,
-    /// An entry replaces `default` for its port.
-    pub per_port: Vec<PortTls>,
-    #[serde(flatten)]
-    pub unknown: Fields,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct PortTls {
-    pub port: i64,
-    pub tls: Fields,
+pub struct ListenerSetSpec {
+    pub parent_ref: ParentReference,
+    pub listeners: Vec<ListenerSpec>,
     #[serde(flatten)]
     pub unknown: Fields,
 }
@@ -105,19 +89,8 @@ pub struct ListenerSpec {
 #[serde(rename_all = "camelCase", default)]
 pub struct ListenerTls {
     pub mode: String,
-    pub certificate_refs: Vec<SecretReference>,
+    pub certificate_refs: Vec<ObjectReferenceSpec>,
     pub options: Fields,
-    #[serde(flatten)]
-    pub unknown: Fields,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct SecretReference {
-    pub group: String,
-    pub kind: Option<String>,
-    pub namespace: Option<String>,
-    pub name: String,
     #[serde(flatten)]
     pub unknown: Fields,
 }
@@ -168,22 +141,4 @@ pub struct GrantTarget {
     pub name: Option<String>,
     #[serde(flatten)]
     pub unknown: Fields,
-}
-
-/// Only the targets of a policy.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct PolicySpec {
-    pub target_refs: Vec<PolicyTarget>,
-    /// The only target in the version `v1alpha2`.
-    pub target_ref: Option<PolicyTarget>,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct PolicyTarget {
-    pub group: String,
-    pub kind: String,
-    pub name: String,
-    pub section_name: Option<String>,
 }

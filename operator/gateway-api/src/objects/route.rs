@@ -89,8 +89,26 @@ pub struct Filter {
     pub url_rewrite: Option<RewriteFilter>,
     pub cors: Option<CorsFilter>,
     pub external_auth: Option<Box<ExternalAuthSpec>>,
+    pub request_mirror: Option<Box<MirrorFilter>>,
     #[serde(flatten)]
     pub unknown: Fields,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MirrorFilter {
+    pub backend_ref: BackendSpec,
+    pub percent: Option<i64>,
+    pub fraction: Option<Fraction>,
+    #[serde(flatten)]
+    pub unknown: Fields,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Fraction {
+    pub numerator: i64,
+    pub denominator: Option<i64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -34,6 +34,15 @@ pub struct GatewayStatus {
     pub addresses: Vec<StatusAddress>,
     pub conditions: Vec<Condition>,
     pub listeners: Vec<ListenerStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attached_listener_sets: Option<i64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ListenerSetStatus {
+    pub conditions: Vec<Condition>,
+    pub listeners: Vec<ListenerStatus>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -74,4 +83,38 @@ pub struct RouteParentStatus {
 #[serde(rename_all = "camelCase", default)]
 pub struct PolicyStatus {
     pub conditions: Vec<Condition>,
+}
+
+/// The status of a BackendTLSPolicy.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AncestorsStatus {
+    pub ancestors: Vec<AncestorStatus>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AncestorStatus {
+    pub ancestor_ref: ParentReference,
+    pub controller_name: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
+    #[serde(flatten)]
+    pub unknown: Fields,
+}
+
+impl From<AncestorStatus> for RouteParentStatus {
+    fn from(
+        AncestorStatus { ancestor_ref, controller_name, conditions, unknown }: AncestorStatus,
+    ) -> Self {
+        Self { parent_ref: ancestor_ref, controller_name, conditions, unknown }
+    }
+}
+
+impl From<RouteParentStatus> for AncestorStatus {
+    fn from(
+        RouteParentStatus { parent_ref, controller_name, conditions, unknown }: RouteParentStatus,
+    ) -> Self {
+        Self { ancestor_ref: parent_ref, controller_name, conditions, unknown }
+    }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use lictor_api::mesh::v1;
 use lictor_validation::quote;
 
+use super::mirrors;
 use crate::{
     objects::{
         CorsFilter, Filter, Header, HeaderFilter, PathModifier, RedirectFilter, RewriteFilter,
@@ -76,6 +77,13 @@ impl Filters {
                 own.map_err(|problem| Problem::restriction(problem.message))?;
                 std::mem::replace(&mut self.has_external_auth, true)
             }
+            // The rule converts this filter itself, because its backend is resolved later.
+            mirrors::FILTER_TYPE => spec
+                .request_mirror
+                .as_ref()
+                .map(|it| settings(spec, Some(it)))
+                .transpose()
+                .map(|_| false)?,
             "CORS" => self.cors.replace(cors(settings(spec, spec.cors.as_ref())?)?).is_some(),
             _ => {
                 let message = format!("the filter {} is not supported: remove it", quote(kind));
@@ -107,6 +115,7 @@ fn settings<'a, T>(filter: &Filter, own: Option<&'a T>) -> Result<&'a T, Problem
         filter.url_rewrite.is_some(),
         filter.cors.is_some(),
         filter.external_auth.is_some(),
+        filter.request_mirror.is_some(),
     ];
     let count = present.into_iter().filter(|is_present| *is_present).count();
     own.filter(|_| count == 1).ok_or_else(|| {

@@ -63,7 +63,7 @@ impl Match for GrpcMatch {
     }
 }
 
-/// A TCPRoute has no conditions.
+/// A TCPRoute or TLSRoute has no conditions.
 impl Match for Fields {
     fn convert(&self) -> Result<v1::HttpMatch, Problem> {
         Ok(v1::HttpMatch::default())

@@ -2,15 +2,15 @@
 
 use lictor_api::GoDuration;
 
+use super::mirrors;
 use crate::objects::RuleSpec;
 
 /// Removes these fields from `rule`, and returns their names.
 pub(super) fn remove_optional_fields<M>(rule: &mut RuleSpec<M>) -> Vec<&'static str> {
     let mut removed = Vec::new();
-    let of_backends = rule.backend_refs.iter_mut().map(|it| &mut it.filters);
-    for filters in of_backends.chain([&mut rule.filters]) {
-        let mirrors = filters.extract_if(.., |it| it.r#type == "RequestMirror");
-        removed.extend(mirrors.map(|_| "the filter RequestMirror"));
+    if rule.backend_refs.is_empty() {
+        let mirrors = rule.filters.extract_if(.., |it| it.r#type == mirrors::FILTER_TYPE);
+        removed.extend(mirrors.map(|_| "the filter RequestMirror in a rule without backendRefs"));
     }
     removed.extend(rule.unknown.remove("sessionPersistence").map(|_| "sessionPersistence"));
     rule.retry.take_if(|it| it.attempts == Some(0));

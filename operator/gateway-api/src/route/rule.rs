@@ -11,6 +11,7 @@ use super::{
     actions::convert_actions,
     backend::{Backend, backend},
     matches::Match,
+    mirrors::{Mirror, convert_mirrors},
 };
 use crate::{names::route_label, objects::RuleSpec, problem::Problem};
 
@@ -38,6 +39,7 @@ pub(crate) struct Rule {
     pub(crate) template: Option<RouteRule>,
     /// In the order of the splits. A disabled rule keeps them only for its route's status.
     pub(crate) backends: Vec<Result<Backend, Problem>>,
+    pub(crate) mirrors: Vec<Result<Mirror, Problem>>,
     /// Empty for a rule without a name.
     pub(crate) name: String,
     /// The `ExternalAuth` filter. It is an error if any part of the rule is invalid.
@@ -51,9 +53,9 @@ impl Rule {
         position: usize,
         spec: &RuleSpec<M>,
     ) -> (Self, Option<Problem>) {
-        let is_tcp = route.kind == RecordKind::TcpRoute;
+        let is_tcp = route.kind.routes_connections();
         let (matches, problem) = if is_tcp {
-            (Vec::new(), check_tcp_rule(position, spec).err())
+            (Vec::new(), check_tcp_rule(route.kind, position, spec).err())
         } else {
             convert_matches(&spec.matches)
         };
@@ -76,7 +78,8 @@ impl Rule {
             has_access_filter: access_filter.is_some(),
         });
         let backends = spec.backend_refs.iter().map(|it| backend(namespace, it)).collect();
-        (Self { template, backends, name: spec.name.clone(), access_filter }, problem)
+        let mirrors = convert_mirrors(namespace, spec);
+        (Self { template, backends, mirrors, name: spec.name.clone(), access_filter }, problem)
     }
 }
 
@@ -107,18 +110,19 @@ fn convert_access_filter<M>(
     Some(rules.map_err(|problem| Problem { may_restrict: true, ..problem }))
 }
 
-fn check_tcp_rule<M>(position: usize, spec: &RuleSpec<M>) -> Result<(), Problem> {
+fn check_tcp_rule<M>(kind: RecordKind, position: usize, spec: &RuleSpec<M>) -> Result<(), Problem> {
     let has_http_fields = !spec.matches.is_empty()
         || !spec.filters.is_empty()
         || spec.timeouts.is_some()
         || spec.retry.is_some()
         || spec.backend_refs.iter().any(|backend| !backend.filters.is_empty());
+    let kind = kind.as_str();
     let message = if position > 1 {
-        "a TCPRoute uses only its first rule: move the backends there"
+        format!("a {kind} uses only its first rule: move the backends there")
     } else if has_http_fields {
-        "a TCPRoute cannot have matches, filters, timeouts or retries: remove them"
+        format!("a {kind} cannot have matches, filters, timeouts or retries: remove them")
     } else if spec.backend_refs.is_empty() {
-        "backendRefs is empty: add a Service"
+        "backendRefs is empty: add a Service".to_owned()
     } else {
         return Ok(());
     };

@@ -112,10 +112,26 @@ fn turning_the_feature_off_fails_only_its_own_statuses() {
         before.gateway_statuses.remove(&key("edge"));
     cluster.http_routes.get_mut(&key("pay")).unwrap().status.parents =
         before.route_statuses[&record_key(HttpRoute, "pay")].clone();
-    let routes = [&cluster.http_routes, &cluster.grpc_routes, &cluster.tcp_routes];
-    let outputs = retired_statuses(&cluster.classes, &cluster.gateways, routes);
+    let set = cluster.object("team", "parentRef: {name: edge}");
+    let outputs = retired_statuses(&crate::ServedObjects {
+        classes: &cluster.classes,
+        gateways: &cluster.gateways,
+        listener_sets: &[(key("team"), set)].into(),
+        routes: [
+            &cluster.http_routes,
+            &cluster.grpc_routes,
+            &cluster.tcp_routes,
+            &cluster.tls_routes,
+        ],
+        tls_policies: &cluster.tls_policies,
+        access_policies: &cluster.access_policies,
+    });
     assert_eq!(
         Vec::from_iter(outputs.unhealthy_objects()),
-        ["Gateway shop/edge (ControllerDisabled)", "HTTPRoute shop/pay (ControllerDisabled)"]
+        [
+            "Gateway shop/edge (ControllerDisabled)",
+            "ListenerSet shop/team (ControllerDisabled)",
+            "HTTPRoute shop/pay (ControllerDisabled)"
+        ]
     );
 }

@@ -157,7 +157,7 @@ fn old_servers_get_denying_routes_instead_of_policies() {
     assert_eq!(splits(&outputs, "shop"), ["500*1", "shop/web:80:http*1"]);
     assert_eq!(route_record(&outputs, "shop").unwrap().rules[0].actions.0.jwt.len(), 1);
     assert_condition(conditions(&outputs), "Accepted", "False Pending");
-    assert!(outputs.records.values().all(|record| record.feature_level().is_none()));
+    assert_fits_old_servers(&outputs);
 
     let outputs = with_policy(old(), "kind: Gateway, name: edge, sectionName: http", OFFICE);
     assert!(route_record(&outputs, "shop").is_none() && route_record(&outputs, "db").is_some());

@@ -12,7 +12,7 @@ use kube::{
 };
 use lictor_gateway_api::{
     Policy, Route,
-    objects::{GROUP, GatewayClass, new_class},
+    objects::{GROUP, GatewayClass, LISTENER_SET, TLS_POLICY, new_class},
 };
 use lictor_operator_base::contract::{OWN_GROUP, OWN_VERSION};
 use lictor_runtime::Tasks;
@@ -36,9 +36,8 @@ const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
 /// Kept small, because a route takes several KiB until it is converted.
 pub(super) const PAGE_SIZE: u32 = 100;
 pub(super) const CLASS_KIND: &str = "GatewayClass";
-pub(super) const GATEWAY_KINDS: [&str; 2] = [CLASS_KIND, "Gateway"];
+pub(super) const GATEWAY_KINDS: [&str; 3] = [CLASS_KIND, "Gateway", LISTENER_SET];
 pub(super) const POLICY_KIND: &str = "GatewayAccessPolicy";
-const TLS_POLICY: &str = "BackendTLSPolicy";
 
 type Resources = BTreeMap<String, ApiResource>;
 type StartWatch = Box<dyn Fn(&Tasks, &ApiResource) + Send + Sync>;
@@ -58,6 +57,7 @@ pub(super) async fn run<S>(tasks: Tasks, context: Arc<Context<S>>, view: Arc<Sha
     let mut kinds = vec![
         WatchedKind::new(with, CLASS_KIND, |it| &mut it.classes, identity, PartialEq::eq),
         WatchedKind::new(with, "Gateway", |it| &mut it.gateways, identity, PartialEq::eq),
+        WatchedKind::new(with, LISTENER_SET, |it| &mut it.listener_sets, identity, PartialEq::eq),
         WatchedKind::new(with, "ReferenceGrant", |it| &mut it.grants, identity, PartialEq::eq),
         WatchedKind::new(with, TLS_POLICY, |it| &mut it.tls_policies, identity, PartialEq::eq),
         WatchedKind::new(
@@ -70,6 +70,7 @@ pub(super) async fn run<S>(tasks: Tasks, context: Arc<Context<S>>, view: Arc<Sha
         WatchedKind::new(with, "HTTPRoute", |it| &mut it.http_routes, Route::from_http, same_spec),
         WatchedKind::new(with, "GRPCRoute", |it| &mut it.grpc_routes, Route::from_grpc, same_spec),
         WatchedKind::new(with, "TCPRoute", |it| &mut it.tcp_routes, Route::from_tcp, same_spec),
+        WatchedKind::new(with, "TLSRoute", |it| &mut it.tls_routes, Route::from_tls, same_spec),
     ];
     let has_gateways = context.config.gateway_api.enabled;
     kinds.retain(|it| has_gateways || !GATEWAY_KINDS.contains(&it.kind));

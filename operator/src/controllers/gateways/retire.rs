@@ -4,12 +4,16 @@
 use std::{collections::BTreeMap, convert::identity, fmt::Debug, future::pending, sync::Arc};
 
 use kube::{Api, Client, Resource, api::ListParams, core::ApiResource};
-use lictor_gateway_api::{Route, retired_statuses};
+use lictor_gateway_api::{
+    Policy, Route, ServedObjects,
+    objects::{LISTENER_SET, TLS_POLICY},
+    retired_statuses,
+};
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use super::{
-    discovery::{CLASS_KIND, GATEWAY_KINDS, PAGE_SIZE, discover},
+    discovery::{CLASS_KIND, GATEWAY_KINDS, PAGE_SIZE, POLICY_KIND, discover},
     records::clear,
     report,
     statuses::{plan, send_all},
@@ -22,7 +26,17 @@ use crate::{
     watch::cache::object_key,
 };
 
-pub const ALL_KINDS: [&str; 5] = [CLASS_KIND, "Gateway", "HTTPRoute", "GRPCRoute", "TCPRoute"];
+pub const ALL_KINDS: [&str; 9] = [
+    CLASS_KIND,
+    "Gateway",
+    LISTENER_SET,
+    "HTTPRoute",
+    "GRPCRoute",
+    "TCPRoute",
+    "TLSRoute",
+    TLS_POLICY,
+    POLICY_KIND,
+];
 /// A write is lost if its object has changed since the list.
 const MAX_ROUNDS: usize = 5;
 
@@ -69,8 +83,19 @@ pub async fn retire_statuses(client: &Client, kinds: &[&'static str]) -> Result<
         list(client, view, "HTTPRoute", |it| &mut it.http_routes, Route::from_http).await?;
         list(client, view, "GRPCRoute", |it| &mut it.grpc_routes, Route::from_grpc).await?;
         list(client, view, "TCPRoute", |it| &mut it.tcp_routes, Route::from_tcp).await?;
-        let routes = [&view.http_routes, &view.grpc_routes, &view.tcp_routes].map(|it| &it.known);
-        let outputs = retired_statuses(&view.classes.known, &view.gateways.known, routes);
+        list(client, view, "TLSRoute", |it| &mut it.tls_routes, Route::from_tls).await?;
+        list(client, view, LISTENER_SET, |it| &mut it.listener_sets, identity).await?;
+        list(client, view, TLS_POLICY, |it| &mut it.tls_policies, identity).await?;
+        list(client, view, POLICY_KIND, |it| &mut it.access_policies, Policy::of).await?;
+        let outputs = retired_statuses(&ServedObjects {
+            classes: &view.classes.known,
+            gateways: &view.gateways.known,
+            listener_sets: &view.listener_sets.known,
+            routes: [&view.http_routes, &view.grpc_routes, &view.tcp_routes, &view.tls_routes]
+                .map(|it| &it.known),
+            tls_policies: &view.tls_policies.known,
+            access_policies: &view.access_policies.known,
+        });
         let mut attempts = BTreeMap::new();
         while let Some(writes) =
             Some(plan(view, &outputs, &mut attempts)).filter(|it| !it.is_empty())

@@ -1,4 +1,4 @@
-//! Writes the statuses of classes, Gateways, policies and routes. This runs apart from the records,
+//! Writes the statuses of classes, Gateways, ListenerSets, policies and routes. This runs apart from the records,
 //! so that a thousand statuses do not delay a change of the traffic.
 //!
 //! INVARIANT: each write requires the resource version that its status was computed from, so it
@@ -18,7 +18,9 @@ use kube::{
 };
 use lictor_api::types::gateway_api::RecordKind;
 use lictor_gateway_api::{
-    Outputs, class_status_update, gateway_status_update, policy_status_update, route_status_update,
+    Outputs, class_status_update, gateway_status_update, listener_set_status_update,
+    objects::{LISTENER_SET, TLS_POLICY},
+    policy_status_update, route_status_update, tls_policy_status_update,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -112,6 +114,16 @@ pub(super) fn plan(
         let update = || gateway_status_update(gateway, status, now);
         planner.add(RecordKind::Gateway.as_str(), key, version, update);
     }
+    for (key, status) in &outputs.listener_set_statuses {
+        let Some(set) = view.listener_sets.known.get(key) else { continue };
+        let version = set.metadata.resource_version.as_deref();
+        planner.add(LISTENER_SET, key, version, || listener_set_status_update(set, status, now));
+    }
+    for (key, entries) in &outputs.tls_policy_statuses {
+        let Some(policy) = view.tls_policies.known.get(key) else { continue };
+        let version = policy.metadata.resource_version.as_deref();
+        planner.add(TLS_POLICY, key, version, || tls_policy_status_update(policy, entries, now));
+    }
     for (key, status) in &outputs.policy_statuses {
         let Some(policy) = view.access_policies.known.get(key) else { continue };
         let update = || policy_status_update(policy, status, now);
@@ -122,7 +134,11 @@ pub(super) fn plan(
             RecordKind::HttpRoute => &view.http_routes,
             RecordKind::GrpcRoute => &view.grpc_routes,
             RecordKind::TcpRoute => &view.tcp_routes,
-            RecordKind::Secret | RecordKind::GatewayAccessPolicy | RecordKind::Gateway => continue,
+            RecordKind::TlsRoute => &view.tls_routes,
+            RecordKind::Secret
+            | RecordKind::ConfigMap
+            | RecordKind::GatewayAccessPolicy
+            | RecordKind::Gateway => continue,
         };
         let key = (record.name.namespace.clone(), record.name.name.clone());
         let Some(route) = routes.known.get(&key) else { continue };

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use k8s_openapi::api::core::v1::{Namespace, Secret, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Secret, Service};
 use kube::{
     Api, Client, Resource,
     core::{ApiResource, PartialObjectMeta},
@@ -13,33 +13,48 @@ use kube::{
 };
 use lictor_gateway_api::{
     BackendService, Policy, Route,
-    objects::{BackendTlsPolicy, Gateway, GatewayClass, ReferenceGrant},
+    objects::{BackendTlsPolicy, Gateway, GatewayClass, ListenerSet, ReferenceGrant},
 };
 use lictor_runtime::Tasks;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use crate::watch::{cache::ObjectCache, follow};
+use crate::watch::{
+    cache::{Key, ObjectCache},
+    follow,
+};
 
 #[derive(Default)]
 pub(super) struct View {
     pub(super) classes: ObjectCache<GatewayClass>,
     pub(super) gateways: ObjectCache<Gateway>,
+    pub(super) listener_sets: ObjectCache<ListenerSet>,
     pub(super) http_routes: ObjectCache<Route>,
     pub(super) grpc_routes: ObjectCache<Route>,
     pub(super) tcp_routes: ObjectCache<Route>,
+    pub(super) tls_routes: ObjectCache<Route>,
     pub(super) grants: ObjectCache<ReferenceGrant>,
     pub(super) tls_policies: ObjectCache<BackendTlsPolicy>,
     pub(super) access_policies: ObjectCache<Policy>,
     pub(super) services: ObjectCache<BackendService>,
     pub(super) namespace_labels: ObjectCache<BTreeMap<String, String>>,
-    /// The resource version of each TLS Secret. Only the Secrets of listeners are ever read.
-    pub(super) secret_versions: ObjectCache<Option<String>>,
+    /// Only those of the type `kubernetes.io/tls`.
+    pub(super) secrets: Versions,
+    pub(super) config_maps: Versions,
     /// The lowercase names of the servers' JWT providers, while a policy needs one.
     pub(super) jwt_providers: Option<BTreeSet<String>>,
     /// The API version in which each kind is watched, by kind.
     pub(super) resources: BTreeMap<&'static str, ApiResource>,
 }
+
+/// The resource versions of one kind. The contents of other objects than `wanted` are never read.
+#[derive(Default)]
+pub(super) struct Versions {
+    pub(super) cache: ObjectCache<Option<String>>,
+    pub(super) wanted: BTreeSet<Key>,
+}
+
+pub(super) type VersionsOf = fn(&mut View) -> &mut Versions;
 
 /// Selects the cache of one kind.
 pub(super) type CacheOf<V> = fn(&mut View) -> &mut ObjectCache<V>;
@@ -58,15 +73,18 @@ impl View {
         [
             self.classes.is_synced,
             self.gateways.is_synced,
+            self.listener_sets.is_synced,
             self.http_routes.is_synced,
             self.grpc_routes.is_synced,
             self.tcp_routes.is_synced,
+            self.tls_routes.is_synced,
             self.grants.is_synced,
             self.tls_policies.is_synced,
             self.access_policies.is_synced,
             self.services.is_synced,
             self.namespace_labels.is_synced,
-            self.secret_versions.is_synced,
+            self.secrets.cache.is_synced,
+            self.config_maps.cache.is_synced,
         ]
         .into_iter()
         .all(|is_synced| is_synced)
@@ -85,7 +103,9 @@ impl SharedView {
             shared.clear(|it| &mut it.classes);
             shared.clear(|it| &mut it.gateways);
             shared.clear(|it| &mut it.namespace_labels);
-            shared.clear(|it| &mut it.secret_versions);
+            shared.clear(|it| &mut it.listener_sets);
+            shared.clear(|it| &mut it.secrets.cache);
+            shared.clear(|it| &mut it.config_maps.cache);
             return shared;
         }
         let (namespaces, view) = (Api::all(client.clone()), Arc::clone(&shared));
@@ -93,12 +113,28 @@ impl SharedView {
             let labels = |it: PartialObjectMeta<Namespace>| it.metadata.labels.unwrap_or_default();
             view.apply(|it| &mut it.namespace_labels, event, labels, PartialEq::eq);
         });
-        let (secrets, view) = (Api::all(client.clone()), Arc::clone(&shared));
+        let (config_maps, view) =
+            (Api::<PartialObjectMeta<ConfigMap>>::all(client.clone()), Arc::clone(&shared));
+        follow(tasks, config_maps, all.clone(), move |event| {
+            view.apply_version(|it| &mut it.config_maps, event);
+        });
+        let (secrets, view) =
+            (Api::<PartialObjectMeta<Secret>>::all(client.clone()), Arc::clone(&shared));
         follow(tasks, secrets, all.fields("type=kubernetes.io/tls"), move |event| {
-            let version = |it: PartialObjectMeta<Secret>| it.metadata.resource_version;
-            view.apply(|it| &mut it.secret_versions, event, version, PartialEq::eq);
+            view.apply_version(|it| &mut it.secrets, event);
         });
         shared
+    }
+
+    /// Other objects than the wanted ones cause no pass. Some ConfigMaps change every second.
+    fn apply_version<K: Resource>(&self, versions: VersionsOf, event: Event<K>) {
+        let mut view = self.lock();
+        let Versions { cache, wanted } = versions(&mut view);
+        let is_listed = matches!(event, Event::InitDone);
+        let changes = cache.apply(event, |it| it.meta().resource_version.clone());
+        if is_listed || changes.iter().any(|(key, _)| wanted.contains(key)) {
+            self.changed.notify_one();
+        }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, View> {

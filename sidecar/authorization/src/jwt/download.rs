@@ -12,10 +12,10 @@ use lictor_api::{
     text_file,
     tls::{Roots, ServerVerifier, provider},
 };
-use lictor_sidecar_net::{fetch::Failure, http_client};
+use lictor_sidecar_net::{fetch::Failure, http_client, tls::system_cas};
 use rustls::ClientConfig;
 use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject as _};
-use tokio::{fs, io::AsyncReadExt as _, net::TcpStream, task::spawn_blocking, time::timeout};
+use tokio::{fs, io::AsyncReadExt as _, net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::either::Either;
 use url::{Position, Url};
@@ -111,8 +111,7 @@ async fn load_roots(
             .map_err(|_| format!("the environment variable {name} with the CA is not set"))?
             .into_bytes(),
         None => {
-            let native = spawn_blocking(rustls_native_certs::load_native_certs).await?;
-            roots.add_parsable_certificates(native.certs);
+            roots.add_parsable_certificates(system_cas::load().await);
             if roots.is_empty() {
                 return Err(
                     "this host has no root certificates; set the provider's TrustedCA".into()

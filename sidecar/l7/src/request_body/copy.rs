@@ -15,6 +15,7 @@ const MAX_TOTAL_BYTES: usize = 64 << 20;
 const MIN_SHARED_CHUNK_BYTES: usize = 4096;
 
 static TOTAL_REPLAY_BYTES: AtomicUsize = AtomicUsize::new(0);
+static TOTAL_MIRROR_BYTES: AtomicUsize = AtomicUsize::new(0);
 static TOTAL_PREFIX_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// A part of a budget, which is returned on drop.
@@ -62,6 +63,18 @@ impl BodyCopy {
         self.data_bytes += data.len();
         self.memory.add(data.len() + 2 * size_of::<Bytes>(), memory_limit() / 16)
             && self.data_bytes <= MAX_REPLAY_BYTES
+    }
+
+    /// Returns `None` if the mirrors' budget is used up. It is apart from that of retries, because
+    /// a slow mirror holds its bodies for long.
+    pub(super) fn for_mirror(&self) -> Option<Self> {
+        let mut memory = Reservation { total: &TOTAL_MIRROR_BYTES, bytes: 0 };
+        memory.add(self.memory.bytes, memory_limit() / 16).then(|| Self {
+            chunks: self.chunks.clone(),
+            trailers: self.trailers.clone(),
+            data_bytes: self.data_bytes,
+            memory,
+        })
     }
 
     pub(super) fn frames(&self) -> impl Iterator<Item = Frame<Bytes>> {

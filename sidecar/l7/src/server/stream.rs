@@ -76,18 +76,22 @@ impl ClientStream<'_> {
         Ok(())
     }
 
-    /// Like [`Self::copy_to_application`], for a TLS server behind a terminating gateway.
-    pub(super) async fn copy_to_origin(
+    /// Like [`Self::copy_to_application`], for an application that terminates TLS.
+    ///
+    /// # Errors
+    /// See [`bidirectional`].
+    pub async fn copy_to_origin(
         &mut self,
         origin: &mut OriginTlsStream,
         counts: &Bytes,
         group: Group,
     ) -> io::Result<()> {
-        let Self::Mesh(client) = self else {
-            return Err(io::Error::other("both sockets are outside the mesh"));
-        };
         drop(origin.tcp().set_zero_linger());
-        bidirectional(&mut **client, &mut *origin, counts, group).await?;
+        match self {
+            Self::Application(tcp) => bidirectional(*tcp, &mut *origin, counts, group).await?,
+            Self::Mesh(tls) => bidirectional(*tls, &mut *origin, counts, group).await?,
+            Self::Public(tls) => bidirectional(*tls, &mut *origin, counts, group).await?,
+        }
         drop(SockRef::from(origin.tcp()).set_linger(None));
         Ok(())
     }

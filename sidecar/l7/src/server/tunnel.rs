@@ -11,7 +11,7 @@ use super::{
 use crate::{
     record::ConnectionRecord,
     session::Tunnel,
-    transport::{InstanceSocket, Socket},
+    transport::{InstanceSocket, Socket, while_trusted},
 };
 
 impl<C: ConnectionRecord, R> HttpServer<'_, C, R> {
@@ -31,25 +31,17 @@ impl<C: ConnectionRecord, R> HttpServer<'_, C, R> {
                     let copied = client.copy_to_application(&mut application, counts, group).await;
                     copied.map_err(Outcome::copy_failed)
                 }
-                Socket::Origin(mut origin) => {
+                Socket::Origin(mut origin, trust) => {
                     send_early_bytes(client.io(), &from_destination).await?;
                     send_early_bytes(&mut *origin, &from_client).await?;
-                    let copied = client.copy_to_origin(&mut origin, counts, group).await;
-                    copied.map_err(Outcome::copy_failed)
+                    while_trusted(trust, client.copy_to_origin(&mut origin, counts, group)).await
                 }
                 Socket::Instance(instance) => {
-                    let InstanceSocket { mut stream, mut trust } = *instance;
+                    let InstanceSocket { mut stream, trust } = *instance;
                     send_early_bytes(client.io(), &from_destination).await?;
                     send_early_bytes(&mut stream, &from_client).await?;
-                    tokio::select! {
-                        biased;
-                        () = trust.wait_until_distrusted() => {
-                            Err(Outcome::because(Class::Revoked, "the peer's certificate or root CA was revoked"))
-                        }
-                        copied = client.copy_to_instance(&mut stream, counts, group) => {
-                            copied.map_err(Outcome::copy_failed)
-                        }
-                    }
+                    let copy = client.copy_to_instance(&mut stream, counts, group);
+                    while_trusted(Some(trust), copy).await
                 }
             }
         };

@@ -7,9 +7,10 @@ use std::{
     sync::Arc,
 };
 
-use lictor_api::{error::chain, text_file};
+pub use lictor_api::tls::pem::parse_certificates;
+use lictor_api::{error::chain, text_file, tls::pem::normalize};
 use rustls::sign::CertifiedKey;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
+use rustls_pki_types::{PrivateKeyDer, pem::PemObject as _};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
@@ -52,14 +53,6 @@ pub fn read(path: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&text_file::to_utf8(bytes)?).into_owned())
 }
 
-/// Returns at least one certificate.
-pub fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let pem = normalize(pem);
-    let parsed = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
-    let certificates = parsed.ok().filter(|certificates| !certificates.is_empty());
-    certificates.ok_or_else(|| "the certificate is not in PEM format".to_owned())
-}
-
 /// The errors omit the parser's details, which can quote the key.
 pub fn parse_key_pair(certificate: &str, key: &str) -> Result<CertifiedKey, String> {
     let certificates = parse_certificates(certificate)?;
@@ -73,30 +66,4 @@ pub fn parse_key_pair(certificate: &str, key: &str) -> Result<CertifiedKey, Stri
         }
         other => chain(&other),
     })
-}
-
-/// Removes BOMs, indentation and carriage returns, and separates files that were joined without a
-/// line break. The parser would skip the second file.
-fn normalize(pem: &str) -> String {
-    let pem = pem.replace('\u{feff}', "");
-    let separate = |line: &str| match line.starts_with("-----END ") {
-        true => line.replace("-----BEGIN ", "\n-----BEGIN "),
-        false => line.to_owned(),
-    };
-    pem.lines().map(|line| separate(line.trim()) + "\n").collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn joined_files_are_read_whole_or_rejected() {
-        let pem = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
-        for separator in ["", " ", "\r", "\r\n", "\u{feff}", "\n\u{feff}", "subject=CN=a\n"] {
-            let joined = [pem.trim(); 3].join(separator);
-            assert_eq!(parse_certificates(&joined).unwrap().len(), 3, "{separator:?}");
-            assert!(parse_certificates(&joined[..joined.len() - 99]).is_err(), "{separator:?}");
-        }
-    }
 }

@@ -13,13 +13,14 @@ use lictor_sidecar_base::{
 use lictor_sidecar_net::dial::{AddressScope, DnsCache};
 use tokio::time::timeout;
 
-use super::tls::{HttpVersion, OriginTls, TlsClient};
+use super::tls::{OriginTls, TlsClient};
 use crate::{
     inbound::stream::ApplicationStream,
     upstream::{
         ClusterHandle, Failover,
         cluster::{Attempt, Instance},
         connection::{self, Timeouts},
+        origin::HttpVersion,
     },
 };
 
@@ -112,7 +113,7 @@ impl<'a> Dialer<'a> {
         instance: Arc<Instance>,
         is_http2: bool,
     ) -> Result<Lease, connection::Error> {
-        let version = if is_http2 { HttpVersion::Http2 } else { HttpVersion::Http1 };
+        let version = HttpVersion::new(is_http2);
         let dial = async {
             let (stream, address) = self.dial(Arc::clone(&instance), Some(version)).await?;
             Ok::<_, connection::Error>((stream.into_socket(), address))

@@ -5,9 +5,9 @@
 
 use std::{net::IpAddr, time::Instant};
 
-use http::{HeaderValue, Request, Response, Uri, header, request::Parts, uri::Scheme};
+use http::{HeaderValue, Response, header, request::Parts};
 use lictor_l7::{
-    headers::{FORWARDED_PROTO, build_request},
+    headers::{FORWARDED_PROTO, build_request, set_https_scheme},
     pool::{SendError, UpstreamBody},
     request_body::ClientBody,
 };
@@ -95,15 +95,6 @@ fn host_header(host: &str, port: u16, uses_tls: bool) -> Option<HeaderValue> {
     let (host, default_port) = (host.trim_end_matches('.'), if uses_tls { 443 } else { 80 });
     let authority = if port == default_port { host.to_owned() } else { format!("{host}:{port}") };
     HeaderValue::try_from(authority).ok()
-}
-
-/// Some HTTP/2 servers reject a request whose scheme differs from the connection's.
-fn set_https_scheme<B>(request: &mut Request<B>) {
-    let mut parts = request.uri().clone().into_parts();
-    parts.scheme = Some(Scheme::HTTPS);
-    if let Ok(uri) = Uri::from_parts(parts) {
-        *request.uri_mut() = uri;
-    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! TLS origination from a terminating gateway to a linked service.
 //!
 //! INVARIANT: while a file is unreadable or invalid, no new call is forwarded, except during
-//! [`PAIR_GRACE_PERIOD`]. Sessions are never resumed, because resumption would skip verification
-//! against a changed CA file.
+//! [`PAIR_GRACE_PERIOD`].
 
 use std::{
     io,
@@ -14,13 +13,10 @@ use aws_lc_rs::digest::{SHA256, digest};
 use lictor_api::{
     error::chain,
     mesh::v1,
-    tls::{Roots, ServerVerifier, provider},
+    tls::{Roots, ServerVerifier},
 };
-use lictor_copy::OriginTlsStream;
+use lictor_copy::{Carrier, OriginTlsStream};
 use lictor_sidecar_net::tls::pem_file::{self, KeyDirectories};
-use rustls::{
-    AlertDescription, CertificateError, ClientConfig, client::Resumption, sign::SingleCertAndKey,
-};
 use rustls_pki_types::ServerName;
 use tokio::{
     net::TcpStream,
@@ -30,6 +26,8 @@ use tokio::{
 };
 use x509_parser::{certificate::Validity, parse_x509_certificate};
 
+use crate::upstream::origin::{Fixes, HttpVersion, OriginClient};
+
 /// How long the content of the files is used before they are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The same after an error.
@@ -37,7 +35,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Tools replace a certificate and its key in turn, so the previous pair stays in use this long.
 const PAIR_GRACE_PERIOD: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-const PROTOCOL_FIX: &str = "set Protocol in the service-defaults to one that the server supports";
 
 /// The client is always set. The `Option` gives it the type of a pool's generation.
 type Loaded = Result<Arc<Option<TlsClient>>, String>;
@@ -59,12 +56,6 @@ struct Files {
     reading: Option<JoinHandle<Loaded>>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum HttpVersion {
-    Http1,
-    Http2,
-}
-
 /// The TLS configurations for one content of the files.
 #[derive(Debug)]
 pub(super) struct TlsClient {
@@ -74,9 +65,7 @@ pub(super) struct TlsClient {
     /// The time since which the files of the pair differ.
     replaced_since: watch::Sender<Option<Instant>>,
     validity: [Vec<Validity>; 2],
-    tcp: Arc<ClientConfig>,
-    http1: Arc<ClientConfig>,
-    http2: Arc<ClientConfig>,
+    client: OriginClient,
 }
 
 impl OriginTls {
@@ -158,12 +147,7 @@ fn load(settings: v1::OriginTls, previous: Option<Arc<Option<TlsClient>>>) -> Lo
             return Ok(previous);
         }
     }
-    let tcp = build_config(&settings, &ca, &certificate, &key)?;
-    let [http1, http2] = ["http/1.1", "h2"].map(|protocol| {
-        let mut config = tcp.clone();
-        config.alpn_protocols = vec![protocol.as_bytes().to_vec()];
-        Arc::new(config)
-    });
+    let client = build_client(&settings, &ca, &certificate, &key)?;
     // A bundle can have expired CAs that no server needs.
     let last_ca = read_validity(&ca).max_by_key(|it| it.not_after);
     let validity = [Vec::from_iter(last_ca), read_validity(&certificate).collect()];
@@ -172,9 +156,7 @@ fn load(settings: v1::OriginTls, previous: Option<Arc<Option<TlsClient>>>) -> Lo
         fingerprints,
         replaced_since: watch::Sender::default(),
         validity,
-        tcp: Arc::new(tcp),
-        http1,
-        http2,
+        client,
     })))
 }
 
@@ -183,34 +165,33 @@ fn read_validity(pem: &str) -> impl Iterator<Item = Validity> {
     certificates.filter_map(|der| Some(parse_x509_certificate(&der).ok()?.1.validity().clone()))
 }
 
-fn build_config(
+fn build_client(
     settings: &v1::OriginTls,
     ca: &str,
     certificate: &str,
     key: &str,
-) -> Result<ClientConfig, String> {
+) -> Result<OriginClient, String> {
     let mut roots = Roots::empty();
     roots.add_parsable_certificates(pem_file::parse_certificates(ca).unwrap_or_default());
     if roots.is_empty() {
         let path = &settings.ca_path;
         return Err(format!("CAFile {path:?} is not valid; it needs certificates in PEM format"));
     }
-    let builder = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| chain(&error))?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(ServerVerifier(roots)));
-    let mut config = match &settings.client {
-        None => builder.with_no_client_auth(),
-        Some(v1::KeyPairFiles { certificate_path, private_key_path }) => {
-            let pair = pem_file::parse_key_pair(certificate, key).map_err(|error| {
+    let own =
+        settings.client.as_ref().map(|v1::KeyPairFiles { certificate_path, private_key_path }| {
+            pem_file::parse_key_pair(certificate, key).map(Arc::new).map_err(|error| {
                 format!("CertFile {certificate_path:?} with KeyFile {private_key_path:?}: {error}")
-            })?;
-            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))
-        }
+            })
+        });
+    let fixes = Fixes {
+        other_name: "set SNI to a name in the server's certificate",
+        unknown_ca: format!("add the server's CA to CAFile {:?}", settings.ca_path),
+        no_tls: "check the port, or remove CAFile to use plaintext",
+        other_protocol: "set Protocol in the service-defaults to one that the server supports",
+        refusal: "check SNI, and whether the server needs a client certificate (CertFile, KeyFile)",
+        client_certificate: "set CertFile and KeyFile to one that it trusts",
     };
-    config.resumption = Resumption::disabled();
-    Ok(config)
+    OriginClient::new(Arc::new(ServerVerifier(roots)), own.transpose()?, fixes)
 }
 
 impl TlsClient {
@@ -226,45 +207,6 @@ impl TlsClient {
         let name = ServerName::try_from(name.trim_end_matches('.').to_owned()).map_err(|_| {
             io::Error::other(format!("{name:?} is not a valid server name; set SNI to a DNS name"))
         })?;
-        let config = match version {
-            None => &self.tcp,
-            Some(HttpVersion::Http1) => &self.http1,
-            Some(HttpVersion::Http2) => &self.http2,
-        };
-        let secured = OriginTlsStream::connect(tcp, Arc::clone(config), name).await;
-        let stream = secured.map_err(|error| io::Error::other(self.explain(&error)))?;
-        if version == Some(HttpVersion::Http2) && stream.alpn_protocol().is_none() {
-            let reason = format!("the server does not offer HTTP/2 through ALPN; {PROTOCOL_FIX}");
-            return Err(io::Error::other(reason));
-        }
-        Ok(stream)
-    }
-
-    /// Describes a failed handshake and its fix.
-    fn explain(&self, error: &io::Error) -> String {
-        use CertificateError as Certificate;
-        use rustls::Error as Tls;
-        let cause = chain(error);
-        let fix = match error.get_ref().and_then(|inner| inner.downcast_ref::<Tls>()) {
-            Some(Tls::InvalidCertificate(
-                Certificate::NotValidForName | Certificate::NotValidForNameContext { .. },
-            )) => "set SNI to a name in the server's certificate",
-            Some(Tls::InvalidCertificate(
-                Certificate::UnknownIssuer | Certificate::BadSignature,
-            )) => {
-                let path = &self.settings.ca_path;
-                return format!("{cause}; add the server's CA to CAFile {path:?}");
-            }
-            Some(Tls::InvalidMessage(_)) => "check the port, or remove CAFile to use plaintext",
-            Some(Tls::AlertReceived(AlertDescription::NoApplicationProtocol)) => PROTOCOL_FIX,
-            Some(Tls::AlertReceived(AlertDescription::HandshakeFailure)) => {
-                "check SNI, and whether the server needs a client certificate (CertFile, KeyFile)"
-            }
-            Some(
-                Tls::AlertReceived(AlertDescription::ProtocolVersion) | Tls::PeerIncompatible(_),
-            ) => "the server must support TLS 1.2 or TLS 1.3",
-            _ => return cause,
-        };
-        format!("{cause}; {fix}")
+        self.client.connect(Carrier::Tcp(tcp), name, version).await
     }
 }

@@ -109,6 +109,11 @@ impl Instance {
         self.spiffe_id.is_none()
     }
 
+    /// Returns the application's port, unless it is the default port of its sidecar.
+    pub(crate) fn other_port(&self) -> Option<u16> {
+        self.pod.as_ref().and_then(|pod| pod.target_port.filter(|it| *it != pod.default_port))
+    }
+
     pub(crate) fn gateway_name(&self) -> Option<&str> {
         self.gateway.as_ref().map(|gateway| gateway.name.as_str())
     }

@@ -113,6 +113,10 @@ impl RequestRecord {
         }
     }
 
+    pub fn source(&self) -> &Arc<RequestSource> {
+        &self.source
+    }
+
     /// Adds the fields of a gateway's access log, if that is enabled.
     #[inline]
     pub fn begin_at_edge(&mut self, request: &Parts) {

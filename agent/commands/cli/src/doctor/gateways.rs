@@ -132,7 +132,8 @@ fn denial_finding(
         return None;
     }
     let (name, quoted) = (&gateway.name, shell_quote(&gateway.name));
-    let text = format!("{name} exposes {service}, but intentions deny its calls to {target}");
+    let verb = if backend.is_hidden_from_clients { "calls" } else { "exposes" };
+    let text = format!("{name} {verb} {service}, but intentions deny its calls to {target}");
     let mend = if backend.is_denied_by_default {
         let is_kubernetes = gateway.kubernetes_gateway.is_some();
         owners.resource_advice(name, target).filter(|_| is_kubernetes).unwrap_or_else(|| {

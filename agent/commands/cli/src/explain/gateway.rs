@@ -120,6 +120,13 @@ fn listener_findings(facts: &ExplainFacts, gateway: &GatewayExplanation) -> Vec<
             );
             findings.push(Finding::ok("jwt", text));
         }
+        if route.listener.requires_client_certificate {
+            let text = format!(
+                "on port {}, a client needs a certificate from the Gateway's CAs",
+                route.listener.port
+            );
+            findings.push(Finding::ok("access", text));
+        }
         for rule in &route.access_rules {
             findings
                 .push(Finding::ok("access", format!("on port {}, {rule}", route.listener.port)));
@@ -166,7 +173,7 @@ fn expose_advice(facts: &ExplainFacts, gateway: &GatewayExplanation) -> String {
     let (source, destination) = (&facts.source.name, &facts.destination.name);
     if let Some(object) = &gateway.kubernetes_gateway {
         return format!(
-            "to expose it, attach an HTTPRoute, GRPCRoute or TCPRoute with its Service in \
+            "to expose it, attach a route such as an HTTPRoute with its Service in \
              backendRefs; if one exists, check its status and {}; this command names a Service \
              with mesh pods by their service, and any other Service as NAME.NAMESPACE.svc",
             describe_command("gateway", object)
@@ -194,10 +201,12 @@ fn route_finding(
 ) -> Finding {
     let destination = &facts.destination.name;
     let (place, selection) = (describe_place(route), describe_selection(route, facts.has_request));
-    let splits = route.splits.iter().map(|split| describe_split(split, route.listener.is_http));
-    let splits = Vec::from_iter(splits).join(", ");
+    let [splits, mirrors] = [&route.splits, &route.mirrors].map(|list| {
+        Vec::from_iter(list.iter().map(|it| describe_split(it, route.listener.is_http))).join(", ")
+    });
     if route.forwards_to(destination) {
-        return Finding::ok(LISTENER, format!("{place}: {selection} to {splits}"));
+        let copies = if mirrors.is_empty() { mirrors } else { format!("; copies go to {mirrors}") };
+        return Finding::ok(LISTENER, format!("{place}: {selection} to {splits}{copies}"));
     }
     let read = read_route_command(facts, gateway, route);
     let see_routes = format!(
@@ -216,6 +225,10 @@ fn route_finding(
         _ if route.redirect_status > 0 => (
             format!("requests get a redirect with status {}", route.redirect_status),
             format!("follow the redirect, or remove it: {read}"),
+        ),
+        INVALID_ROUTE_REASON if !route.listener.is_http => (
+            "the route or its access policy is not usable, so connections are reset".to_owned(),
+            format!("correct the route: {read}"),
         ),
         INVALID_ROUTE_REASON => (
             "the route has no usable backend, so requests get 500 (x-lictor-reason: invalid_route)"
@@ -263,6 +276,7 @@ fn describe_place(route: &GatewayRoute) -> String {
     let protocol = match (route.listener.is_http, route.listener.has_tls) {
         (true, true) => "HTTPS",
         (true, false) => "HTTP",
+        (false, true) if route.listener.passes_tls_through => "TLS passthrough",
         (false, true) => "TLS",
         (false, false) => "TCP",
     };
@@ -289,10 +303,14 @@ fn describe_selection(route: &GatewayRoute, has_request: bool) -> String {
 }
 
 fn describe_split(split: &GatewaySplit, is_http: bool) -> String {
-    let GatewaySplit { service, percent, error_status, .. } = split;
-    let service = if service.is_empty() { "an invalid backend" } else { service.as_str() };
+    let GatewaySplit { service, percent, error_status, tls_server_name, .. } = split;
+    let service = match (service.as_str(), tls_server_name.as_str()) {
+        ("", _) => "an invalid backend".to_owned(),
+        (service, "") => service.to_owned(),
+        (service, name) => format!("{service} over TLS as {name}"),
+    };
     match error_status {
-        0 if *percent >= 100.0 => service.to_owned(),
+        0 if *percent >= 100.0 => service,
         0 => format!("{service} ({percent} %)"),
         status if is_http => format!("{service} ({percent} %, which get status {status})"),
         _ => format!("{service} ({percent} %, which are reset)"),

@@ -130,6 +130,15 @@ pub(super) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
         }
     }
     authorize_routing_targets(&cx, &entry)?;
+    if !entry.access_rules().is_empty()
+        && let Some(datacenter) = cx.agent.datacenter_without_access_rules()
+    {
+        let problem = format!(
+            "the datacenter {datacenter:?} cannot apply Access, so its gateways would stay open: \
+             upgrade all of its servers first"
+        );
+        return Err(InvalidEntry::Rule(problem).into());
+    }
     let expected = request.number("cas")?;
     let command = ConfigEntryCommand::Upsert { entry: entry.clone(), expected };
     if !propose(&cx, entry.kind(), &name, command).await? {

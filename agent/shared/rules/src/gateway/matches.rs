@@ -45,19 +45,47 @@ impl RouteMatches {
         self.conditions.first_match(request).map(|condition| self.routes[condition])
     }
 
-    /// Returns the first matching route for each way in which a backend can read the path, such as
-    /// `//admin` for `/admin`. `request` must have been normalized with `settings`.
-    pub fn possible_matches(
+    /// Returns the first matching route for each other way in which a backend can read the path,
+    /// such as `/admin` for `//admin`. `request` must have been normalized with `settings`.
+    pub fn other_matches(
         &self,
         request: &Parts,
         settings: &v1::RequestNormalization,
-    ) -> Vec<usize> {
-        let conditions = self.conditions.first_matches(request, settings);
-        conditions.map(|condition| self.routes[condition]).collect()
+    ) -> impl Iterator<Item = usize> {
+        self.conditions.other_matches(request, settings).into_iter().map(|it| self.routes[it])
     }
 
     pub(super) fn conditions(&self) -> &MatchList {
         &self.conditions
+    }
+}
+
+/// Returns only the conditions of `route`, as a backend applies them that ignores the case of paths.
+/// Express and ASP.NET do that by default.
+pub fn ignoring_case(route: &v1::GatewayRoute) -> v1::GatewayRoute {
+    let mut conditions = route.r#match.clone();
+    if let Some(path) = conditions.as_mut().and_then(|it| it.path.as_mut()) {
+        path.ignore_case = true;
+        if let Some(Comparison::Regex(expression)) = &mut path.comparison {
+            expression.insert_str(0, "(?i)");
+        }
+    }
+    let matches_whole_segments = route.matches_whole_segments;
+    v1::GatewayRoute { r#match: conditions, matches_whole_segments, ..<_>::default() }
+}
+
+/// Returns whether the route matches every path in lower case alike with [`ignoring_case`].
+pub fn has_lower_case_path(route: &v1::GatewayRoute) -> bool {
+    match route.r#match.as_ref().and_then(|it| it.path.as_ref()?.comparison.as_ref()) {
+        // An expression can name a capital letter by its code.
+        Some(Comparison::Regex(_)) => false,
+        Some(
+            Comparison::Exact(text)
+            | Comparison::Prefix(text)
+            | Comparison::Suffix(text)
+            | Comparison::Contains(text),
+        ) => !text.bytes().any(|byte| byte.is_ascii_uppercase()),
+        None => true,
     }
 }
 

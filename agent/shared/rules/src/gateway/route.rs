@@ -51,8 +51,17 @@ pub struct Split {
     pub retry: Option<Box<RetryConditions>>,
     pub request_headers: Vec<HeaderEditor>,
     pub response_headers: Vec<HeaderEditor>,
+    pub mirrors: Box<[Mirror]>,
     /// The total weight of this split and the ones before it.
     cumulative_weight: u64,
+}
+
+/// A compiled [`v1::RequestMirror`].
+#[derive(Debug, Clone)]
+pub struct Mirror {
+    pub backend: Box<str>,
+    numerator: u32,
+    denominator: u32,
 }
 
 /// Checks a new route of a config entry. Unlike a route of the Kubernetes Gateway API, it may not
@@ -125,6 +134,23 @@ impl Route {
 }
 
 impl Split {
+    /// Returns the settings for the copy of a request, which is never retried.
+    pub fn for_mirror(timeout: Duration) -> Self {
+        Self {
+            backend: Box::default(),
+            error_status: None,
+            path: None,
+            host: None,
+            request_timeout: Some(timeout),
+            idle_timeout: None,
+            retry: Some(Box::default()),
+            request_headers: Vec::new(),
+            response_headers: Vec::new(),
+            mirrors: Box::default(),
+            cumulative_weight: 1,
+        }
+    }
+
     fn compile(
         split: &v1::GatewaySplit,
         route: &v1::GatewayRoute,
@@ -159,8 +185,23 @@ impl Split {
             retry: split.retry.as_ref().map(RetryConditions::compile).transpose()?.map(Box::new),
             request_headers: compile_editors(&split.request_headers)?,
             response_headers: compile_editors(&split.response_headers)?,
+            mirrors: split.mirrors.iter().map(Mirror::compile).collect(),
             cumulative_weight,
         })
+    }
+}
+
+impl Mirror {
+    fn compile(message: &v1::RequestMirror) -> Self {
+        let v1::RequestMirror { numerator, denominator, .. } = *message;
+        Self { backend: message.backend.as_str().into(), numerator, denominator }
+    }
+
+    /// Decides whether a request is copied. `random_below` returns a random number below its argument.
+    pub fn draw(&self, random_below: impl FnOnce(u32) -> u32) -> bool {
+        self.numerator > 0
+            && (self.numerator >= self.denominator
+                || random_below(self.denominator) < self.numerator)
     }
 }
 

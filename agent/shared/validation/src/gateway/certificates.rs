@@ -4,7 +4,7 @@
 
 use lictor_api::{
     error::plain,
-    tls::certified_key,
+    tls::{Roots, certified_key, pem::parse_certificates},
     types::config_entry::{FileSystemCertificate, InlineCertificate},
 };
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
@@ -49,6 +49,13 @@ pub fn check_key_pair(certificate: &str, private_key: &str) -> Result<(), String
               P-256, P-384 or P-521, or Ed25519"
             .to_owned(),
     })
+}
+
+/// Checks that `pem` is whole, and has a certificate that a gateway can trust.
+pub fn is_ca_bundle(pem: &str) -> bool {
+    let mut roots = Roots::empty();
+    roots.add_parsable_certificates(parse_certificates(pem).unwrap_or_default());
+    !roots.is_empty()
 }
 
 fn without_bom(text: &str) -> &[u8] {

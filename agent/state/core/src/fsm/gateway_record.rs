@@ -2,7 +2,7 @@
 
 mod validate;
 
-use lictor_api::types::gateway_api::RecordChanges;
+use lictor_api::types::gateway_api::{RecordChanges, RecordUpdate};
 
 use super::Response;
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 pub use validate::{InvalidRecord, validate};
 
 pub(super) fn feature_level(changes: &RecordChanges) -> u32 {
-    let levels = changes.updated.iter().filter_map(|it| it.record.feature_level());
+    let levels = changes.updated.iter().filter_map(RecordUpdate::feature_level);
     levels.max().unwrap_or(GATEWAY_API_LEVEL)
 }
 

@@ -13,8 +13,8 @@ use super::{AttachedRoutes, Topic, watch::Change};
 
 /// The records of all Kubernetes clusters.
 ///
-/// A change to a gateway, certificate or policy touches its own [`Topic::kubernetes_object`]. A
-/// change to a route touches the topic of each old and new gateway.
+/// A change to a route touches the [`Topic::kubernetes_object`] of each old and new gateway. A
+/// change to any other record touches its own.
 #[derive(Debug, Clone, Default)]
 pub struct GatewayRecords {
     clusters: OrdMap<String, ClusterRecords>,
@@ -48,6 +48,14 @@ impl GatewayRecords {
         }
     }
 
+    pub fn ca_bundle(&self, cluster: &str, name: &ObjectName) -> Option<&str> {
+        let key = RecordKey { kind: RecordKind::ConfigMap, name: name.clone() };
+        match self.get(cluster, &key)? {
+            Record::CaBundle(pem) => Some(pem),
+            _ => None,
+        }
+    }
+
     pub fn policy(&self, cluster: &str, name: &ObjectName) -> Option<&PolicyRecord> {
         let key = RecordKey { kind: RecordKind::GatewayAccessPolicy, name: name.clone() };
         match self.get(cluster, &key)? {
@@ -77,10 +85,10 @@ impl GatewayRecords {
         rows.map(|row| RecordDigest { key: row.key.clone(), digest: row.digest.clone() }).collect()
     }
 
-    /// Returns the highest [`Record::feature_level`].
+    /// Returns the highest [`RecordUpdate::feature_level`].
     pub(crate) fn feature_level(&self) -> Option<u32> {
         let rows = self.clusters.values().flat_map(|it| it.rows.values());
-        rows.filter_map(|row| row.record.feature_level()).max()
+        rows.filter_map(|row| row.feature_level()).max()
     }
 
     pub(crate) fn get(&self, cluster: &str, key: &RecordKey) -> Option<&Record> {

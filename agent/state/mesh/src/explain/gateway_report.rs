@@ -153,16 +153,20 @@ impl Reporter<'_> {
         routes: &GatewayRoutes,
         services: Vec<String>,
     ) -> Vec<GatewayBackend> {
-        let http_routes = routes.virtual_hosts.iter().flat_map(|host| &host.routes);
+        let http_routes = Vec::from_iter(virtual_hosts(routes).flat_map(|(_, host)| &host.routes));
         let policies =
-            http_routes.clone().flat_map(|it| routes.policies.select(&it.access_policies));
+            http_routes.iter().flat_map(|it| routes.policies.select(&it.access_policies));
         let authorizers = policies.flat_map(|it| &it.authorization).map(|it| &it.address);
-        let forwarded = http_routes.flat_map(|route| &route.splits).map(|split| &split.service);
-        let http_backends = BTreeSet::from_iter(forwarded.chain(authorizers).map(|it| fold(it)));
+        let splits = || http_routes.iter().flat_map(|route| &route.splits);
+        let mirrors = splits().flat_map(|split| &split.mirrors).map(|mirror| &mirror.service);
+        let hidden = BTreeSet::from_iter(authorizers.chain(mirrors).map(|it| fold(it)));
+        let forwarded = BTreeSet::from_iter(splits().map(|split| fold(&split.service)));
         let is_from_wildcard = view.wildcard_test();
         let mut backends = Vec::new();
         for service in services {
-            let is_http = http_backends.contains(&*fold(&service));
+            let [is_forwarded, is_hidden] =
+                [&forwarded, &hidden].map(|it| it.contains(&*fold(&service)));
+            let is_http = is_forwarded || is_hidden;
             let is_outside_mesh = routes.is_outside_mesh(&service);
             let is_checked = !is_outside_mesh && !self.is_expired();
             let denial = if is_checked { self.denial(view, &service, is_http) } else { None };
@@ -172,6 +176,7 @@ impl Reporter<'_> {
                 service,
                 denied_target,
                 is_denied_by_default,
+                is_hidden_from_clients: is_hidden && !is_forwarded,
                 is_outside_mesh,
             });
         }

@@ -1,6 +1,6 @@
 //! Explains the first stage of a gateway's routing: from its listeners to one backend.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::{HeaderValue, header::HOST, request::Parts};
 use lictor_api::{
@@ -9,7 +9,7 @@ use lictor_api::{
 };
 use lictor_rules::{
     InvalidRule,
-    gateway::{HostMap, HostPattern, Route, RouteMatches},
+    gateway::{HostMap, HostPattern, Route, RouteMatches, ignoring_case},
     normalize_request,
 };
 
@@ -102,35 +102,79 @@ pub(super) fn explain_gateway(
 /// Finds the route of one request on several virtual hosts.
 struct RouteMatcher<'a, 'r> {
     request: &'r Parts,
+    normalization: &'r v1::RequestNormalization,
     hosts: BTreeMap<&'a str, &'a v1::VirtualHost>,
     /// By the ID of a virtual host. Many hosts can share a fallback, which is slow to compile.
-    results: BTreeMap<&'a str, Option<usize>>,
+    results: BTreeMap<&'a str, HostMatches>,
+}
+
+/// The positions of the routes of one virtual host that match a request.
+struct HostMatches {
+    first: Option<usize>,
+    /// The routes that a backend could take the request for. Their guards apply too.
+    others: BTreeSet<usize>,
 }
 
 impl<'a, 'r> RouteMatcher<'a, 'r> {
-    fn new(routes: &'a GatewayRoutes, request: &'r Parts) -> Self {
+    fn new(
+        routes: &'a GatewayRoutes,
+        request: &'r Parts,
+        normalization: &'r v1::RequestNormalization,
+    ) -> Self {
         let hosts = routes.virtual_hosts.iter().map(|host| (host.id.as_str(), host)).collect();
-        Self { request, hosts, results: BTreeMap::new() }
+        Self { request, normalization, hosts, results: BTreeMap::new() }
     }
 
-    /// Searches the routes of `host`, and then those of its fallbacks.
+    /// Searches the routes of `host`, and then those of its fallbacks. The second result is the
+    /// route with all guards that apply to the request.
     fn find(
         &mut self,
         mut host: &'a v1::VirtualHost,
-    ) -> Result<Option<&'a v1::GatewayRoute>, InvalidRule> {
+    ) -> Result<Option<(&'a v1::GatewayRoute, v1::GatewayRoute)>, InvalidRule> {
+        let mut others = Vec::new();
         for _ in 0..=MAX_FALLBACKS {
-            let position = match self.results.get(host.id.as_str()) {
-                Some(position) => *position,
-                None => RouteMatches::compile(&host.routes)?.first_match(self.request),
-            };
-            self.results.insert(host.id.as_str(), position);
-            if let Some(position) = position {
-                return Ok(Some(&host.routes[position]));
+            if !self.results.contains_key(host.id.as_str()) {
+                self.results.insert(host.id.as_str(), self.match_host(host)?);
+            }
+            let found = &self.results[host.id.as_str()];
+            others.extend(found.others.iter().map(|at| &host.routes[*at]));
+            if let Some(route) = found.first.map(|at| &host.routes[at]) {
+                let mut guarded = route.clone();
+                for other in others {
+                    extend_distinct(&mut guarded.jwt, &other.jwt);
+                    extend_distinct(&mut guarded.access_policies, &other.access_policies);
+                }
+                return Ok(Some((route, guarded)));
             }
             let Some(&fallback) = self.hosts.get(host.fallback.as_str()) else { break };
             host = fallback;
         }
         Ok(None)
+    }
+
+    fn match_host(&self, host: &v1::VirtualHost) -> Result<HostMatches, InvalidRule> {
+        let (Self { request, normalization, .. }, exact) =
+            (self, RouteMatches::compile(&host.routes)?);
+        let mut others = BTreeSet::new();
+        if host.routes.iter().any(|it| !it.jwt.is_empty() || !it.access_policies.is_empty()) {
+            let caseless =
+                RouteMatches::compile(&Vec::from_iter(host.routes.iter().map(ignoring_case)))?;
+            others.extend(caseless.first_match(request));
+            others.extend(
+                [&exact, &caseless]
+                    .into_iter()
+                    .flat_map(|it| it.other_matches(request, normalization)),
+            );
+        }
+        Ok(HostMatches { first: exact.first_match(request), others })
+    }
+}
+
+fn extend_distinct<T: Clone + PartialEq>(list: &mut Vec<T>, added: &[T]) {
+    for item in added {
+        if !list.contains(item) {
+            list.push(item.clone());
+        }
     }
 }
 
@@ -154,7 +198,9 @@ impl<'a> Search<'a> {
                 let settings =
                     v1::RequestNormalization { keep_raw_path: false, ..request.normalization };
                 match normalize_request(&mut parts, &settings) {
-                    Ok(()) => self.taken_routes(normalized.insert(parts), request.has_host)?,
+                    Ok(()) => {
+                        self.taken_routes(normalized.insert(parts), request.has_host, &settings)?
+                    }
                     Err(error) => {
                         stage.explanation.rejection = error.to_string();
                         Vec::new()
@@ -183,7 +229,9 @@ impl<'a> Search<'a> {
     }
 
     fn has_backend(&self, route: &v1::GatewayRoute) -> bool {
-        route.splits.iter().any(|split| split.service.eq_ignore_ascii_case(self.backend))
+        let mirrors = route.splits.iter().flat_map(|split| &split.mirrors).map(|it| &it.service);
+        let mut services = route.splits.iter().map(|split| &split.service).chain(mirrors);
+        services.any(|service| service.eq_ignore_ascii_case(self.backend))
     }
 
     fn routes_with_backend(&self) -> Vec<Candidate<'a>> {
@@ -203,6 +251,7 @@ impl<'a> Search<'a> {
         &self,
         request: &Parts,
         has_host: bool,
+        normalization: &v1::RequestNormalization,
     ) -> Result<Vec<Candidate<'a>>, InvalidRule> {
         let searched = if has_host {
             self.hosts_for(request)?
@@ -213,12 +262,12 @@ impl<'a> Search<'a> {
                 .collect()
         };
         let mut found = Vec::new();
-        let mut matcher = RouteMatcher::new(self.routes, request);
+        let mut matcher = RouteMatcher::new(self.routes, request, normalization);
         for (listener, host) in searched.into_iter().take(MAX_SEARCHED_HOSTS) {
             if let Some(host) = host
-                && let Some(route) = matcher.find(host)?
+                && let Some((route, guarded)) = matcher.find(host)?
             {
-                let described = self.view.describe_route(self.routes, listener, host, route);
+                let described = self.view.describe_route(self.routes, listener, host, &guarded);
                 found.push(Candidate { described, route: Some(route) });
                 continue;
             }
@@ -244,7 +293,9 @@ impl<'a> Search<'a> {
         let port = port.filter(|port| routes.listeners.iter().any(|it| it.port == *port));
         let mut found = Vec::new();
         for listener in &routes.listeners {
-            if !listener.tcp_backend.is_empty() || port.is_some_and(|port| port != listener.port) {
+            if !describe_listener(listener).is_http
+                || port.is_some_and(|port| port != listener.port)
+            {
                 continue;
             }
             let mut hosts = HostMap::default();
@@ -253,7 +304,8 @@ impl<'a> Search<'a> {
                     hosts.insert(HostPattern::parse(pattern)?, host);
                 }
             }
-            found.push((listener, hosts.find(name).copied()));
+            let host = hosts.find(name).filter(|it| !routes.tls_hosts.contains_key(&it.id));
+            found.push((listener, host.copied()));
         }
         Ok(found)
     }

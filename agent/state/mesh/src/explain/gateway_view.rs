@@ -1,11 +1,11 @@
 //! Reads the routes, backends and statuses of gateways, within a caller's permissions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_api::{
     ServiceName,
     failure::Class,
-    mesh::v1,
+    mesh::v1::{self, listener_section::Mode},
     names::fold,
     types::{
         catalog::ServiceKind,
@@ -201,6 +201,7 @@ impl<'a> GatewayView<'a> {
             redirect_status: redirect.map_or(0, |it| if it.status == 0 { 302 } else { it.status }),
             refusal: refusal.to_owned(),
             splits: describe_splits(routes, &route.splits),
+            mirrors: describe_mirrors(routes, &route.splits),
         }
     }
 
@@ -283,11 +284,17 @@ fn is_healthy(condition: &StatusCondition) -> bool {
 }
 
 pub(super) fn describe_listener(listener: &v1::GatewayListener) -> GatewayListener {
+    let v1::GatewayListener { sections, tls, .. } = listener;
+    let serves_http = sections.is_empty() || sections.iter().any(|it| it.mode() == Mode::Https);
     GatewayListener {
         port: listener.port,
-        is_http: listener.tcp_backend.is_empty(),
-        has_tls: listener.tls.is_some(),
+        is_http: listener.tcp_backend.is_empty() && serves_http,
+        has_tls: tls.is_some() || !sections.is_empty(),
         redirects_to_https: listener.https_redirect.is_some(),
+        passes_tls_through: false,
+        requires_client_certificate: tls
+            .as_ref()
+            .is_some_and(|it| it.client_cas.is_some() && !it.admits_unverified_clients),
     }
 }
 
@@ -297,39 +304,95 @@ pub(super) fn unconditional_redirect(listener: &v1::GatewayListener) -> Option<&
     listener.https_redirect.as_ref().filter(|_| is_plain)
 }
 
-/// Returns the only route of each TCP listener.
+/// Returns the only route of each TCP listener, and of each server name of a TLS listener.
 pub(super) fn tcp_routes(routes: &GatewayRoutes) -> impl Iterator<Item = GatewayRoute> {
-    routes.listeners.iter().filter_map(|listener| {
-        let splits = if listener.tcp_splits.is_empty() {
+    let of_listeners = routes.listeners.iter().filter_map(|listener| {
+        let mut splits = listener.tcp_splits.clone();
+        if splits.is_empty() {
             let service = routes.tcp_service(listener.port)?.to_owned();
-            let only = v1::GatewaySplit { service, weight: 1, ..v1::GatewaySplit::default() };
-            describe_splits(routes, &[only])
-        } else {
-            describe_splits(routes, &listener.tcp_splits)
-        };
-        let policies = || routes.policies.select(&listener.access_policies);
-        let is_denied = policies().any(|it| !it.problem.is_empty() || it.authorization.is_some());
-        Some(GatewayRoute {
-            listener: describe_listener(listener),
-            splits,
-            access_rules: policies().flat_map(|it| describe_policy(it, false)).collect(),
-            refusal: if is_denied { INVALID_ROUTE_REASON } else { "" }.to_owned(),
-            ..GatewayRoute::default()
-        })
-    })
+            splits.push(v1::GatewaySplit { service, weight: 1, ..v1::GatewaySplit::default() });
+        }
+        let access_policies = listener.access_policies.clone();
+        let route = v1::GatewayRoute { splits, access_policies, ..<_>::default() };
+        Some(describe_tcp_route(routes, listener, &route))
+    });
+    let of_server_names = hosts_with_listeners(routes).filter_map(|(listener, host)| {
+        let passes_through = *routes.tls_hosts.get(&host.id)? == Mode::Passthrough;
+        let mut described = describe_tcp_route(routes, listener, host.routes.first()?);
+        if passes_through {
+            described.listener.passes_tls_through = true;
+            described.listener.requires_client_certificate = false;
+            described.splits.iter_mut().for_each(|split| split.tls_server_name.clear());
+        }
+        Some(GatewayRoute { hosts: host.hosts.clone(), ..described })
+    });
+    of_listeners.chain(of_server_names)
+}
+
+fn describe_tcp_route(
+    routes: &GatewayRoutes,
+    listener: &v1::GatewayListener,
+    route: &v1::GatewayRoute,
+) -> GatewayRoute {
+    let policies = || routes.policies.select(&route.access_policies);
+    let is_denied = !route.jwt.is_empty()
+        || route.splits.is_empty()
+        || policies().any(|it| !it.problem.is_empty() || it.authorization.is_some());
+    GatewayRoute {
+        listener: GatewayListener { is_http: false, ..describe_listener(listener) },
+        name: route.name.clone(),
+        splits: describe_splits(routes, &route.splits),
+        access_rules: policies().flat_map(|it| describe_policy(it, false)).collect(),
+        refusal: if is_denied { INVALID_ROUTE_REASON } else { "" }.to_owned(),
+        ..GatewayRoute::default()
+    }
+}
+
+fn describe_backend(routes: &GatewayRoutes, id: &str, service: &str) -> GatewaySplit {
+    GatewaySplit {
+        service: service.to_owned(),
+        is_outside_mesh: routes.is_outside_mesh(service),
+        tls_server_name: routes
+            .tls
+            .backend(id)
+            .map(|it| it.server_name.clone())
+            .unwrap_or_default(),
+        ..GatewaySplit::default()
+    }
 }
 
 fn describe_splits(routes: &GatewayRoutes, splits: &[v1::GatewaySplit]) -> Vec<GatewaySplit> {
     let described = splits.iter().map(|split| GatewaySplit {
-        service: split.service.clone(),
         percent: percent(split, splits),
         error_status: split.error_status,
-        is_outside_mesh: routes.is_outside_mesh(&split.service),
+        ..describe_backend(routes, &split.backend, &split.service)
     });
     described.collect()
 }
 
+fn describe_mirrors(routes: &GatewayRoutes, splits: &[v1::GatewaySplit]) -> Vec<GatewaySplit> {
+    let mut by_backend = BTreeMap::new();
+    for (split, mirror) in
+        splits.iter().flat_map(|it| it.mirrors.iter().map(move |mirror| (it, mirror)))
+    {
+        let describe = || describe_backend(routes, &mirror.backend, &mirror.service);
+        let share = f64::from(mirror.numerator) / f64::from(mirror.denominator.max(1));
+        by_backend.entry(&mirror.backend).or_insert_with(describe).percent +=
+            percent(split, splits) * share;
+    }
+    let rounded =
+        |it: GatewaySplit| GatewaySplit { percent: (it.percent * 100.0).ceil() / 100.0, ..it };
+    by_backend.into_values().map(rounded).collect()
+}
+
+/// Returns the virtual hosts that serve HTTP requests.
 pub(super) fn virtual_hosts(
+    routes: &GatewayRoutes,
+) -> impl Iterator<Item = (&v1::GatewayListener, &v1::VirtualHost)> {
+    hosts_with_listeners(routes).filter(|(_, host)| !routes.tls_hosts.contains_key(&host.id))
+}
+
+fn hosts_with_listeners(
     routes: &GatewayRoutes,
 ) -> impl Iterator<Item = (&v1::GatewayListener, &v1::VirtualHost)> {
     routes.virtual_hosts.iter().filter_map(|host| {

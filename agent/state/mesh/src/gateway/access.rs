@@ -33,6 +33,10 @@ impl AccessPolicies {
         ids.iter().filter_map(|id| self.get(id))
     }
 
+    pub(super) fn authorization_backends(&self) -> Vec<String> {
+        self.by_id.values().map(|policy| policy.authorization_backend.clone()).collect()
+    }
+
     pub(crate) fn into_messages(self) -> Vec<v1::AccessPolicy> {
         self.by_id.into_values().collect()
     }

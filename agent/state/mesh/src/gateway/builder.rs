@@ -12,8 +12,8 @@ use crate::upstream_name;
 /// its routes, so a few entries could otherwise expand to gigabytes.
 ///
 /// INVARIANT: a snapshot fits in the 64 MiB that sidecars and relays accept. It also holds up to
-/// 16 MiB of the backends' own routes, about 16 MiB of endpoints, and 4 MiB each of certificates,
-/// JWT providers and access policies.
+/// 16 MiB of the backends' own routes, about 16 MiB of endpoints, 2 MiB of CAs, and 4 MiB each of
+/// certificates, JWT providers and access policies.
 pub(super) const MAX_BYTES: usize = 16 << 20;
 /// Added for each route, split and host, which need far more memory than their encoded size.
 pub(super) const OVERHEAD_BYTES: usize = 128;

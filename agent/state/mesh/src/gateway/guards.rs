@@ -93,6 +93,10 @@ impl Guards {
                 required.extend(route.jwt.iter().map(|it| Requirement::Jwt(it.encode_to_vec())));
                 for split in &route.splits {
                     add(&split.backend, host.port, &required, is_open(route, split));
+                    split
+                        .mirrors
+                        .iter()
+                        .for_each(|it| add(&it.backend, host.port, &required, false));
                 }
                 // The chain of an authorization service also runs with the gateway's identity.
                 for policy in routes.policies.select(&route.access_policies) {

@@ -1,15 +1,15 @@
 //! The routes of a gateway of either kind, before endpoints and keys are added.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::{
     go,
-    mesh::v1,
-    types::{config_entry::IngressDefaults, kubernetes::PortProtocol},
+    mesh::v1::{self, listener_section::Mode},
+    types::{config_entry::IngressDefaults, gateway_api::BackendTls, kubernetes::PortProtocol},
 };
 use lictor_core::state::service_route::RouteKey;
 
-use super::access::AccessPolicies;
+use super::{access::AccessPolicies, tls_settings::TlsSettings};
 
 /// The listeners and routes of one gateway.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +20,9 @@ pub struct GatewayRoutes {
     /// By upstream ID.
     pub(crate) backends: BTreeMap<String, Backend>,
     pub(crate) policies: AccessPolicies,
+    pub(crate) tls: TlsSettings,
+    /// The virtual hosts of TLSRoutes, by ID. Each has at most one route.
+    pub(crate) tls_hosts: BTreeMap<String, Mode>,
 }
 
 impl GatewayRoutes {
@@ -32,6 +35,31 @@ impl GatewayRoutes {
     /// Returns whether the `service` of a split is a Kubernetes Service without mesh pods.
     pub fn is_outside_mesh(&self, service: &str) -> bool {
         self.backends.values().any(|it| it.is_outside_mesh() && it.service == service)
+    }
+
+    /// Closes everything that a gateway without `supports_gateway_tls` would serve unprotected, or
+    /// with the wrong protocol. Returns whether that affects any traffic.
+    pub(crate) fn close_tls_features(&mut self) -> bool {
+        let (tls, tls_hosts) = (std::mem::take(&mut self.tls), std::mem::take(&mut self.tls_hosts));
+        let (count, mut is_affected) = (self.listeners.len(), !tls_hosts.is_empty());
+        self.listeners.retain_mut(|listener| {
+            let sections = std::mem::take(&mut listener.sections);
+            let is_only_tls =
+                !sections.is_empty() && sections.iter().all(|it| it.mode() != Mode::Https);
+            let needs_certificate = listener.tls.as_mut().is_some_and(|tls| {
+                tls.client_cas.take().is_some() && !tls.admits_unverified_clients
+            });
+            !is_only_tls && !needs_certificate
+        });
+        for host in self.virtual_hosts.iter_mut().filter(|it| tls_hosts.contains_key(&it.id)) {
+            host.routes.clear();
+        }
+        for (_, backend) in self.backends.iter_mut().filter(|(id, _)| tls.backend(id).is_some()) {
+            backend.rejection =
+                Some("TLS to a backend needs a newer gateway: restart its pods".to_owned());
+            is_affected = true;
+        }
+        is_affected || self.listeners.len() < count
     }
 }
 
@@ -64,6 +92,7 @@ pub(crate) struct ServiceBackend {
     pub(crate) key: RouteKey,
     pub(crate) port: u16,
     pub(crate) protocol: PortProtocol,
+    pub(crate) tls: Option<Arc<BackendTls>>,
     /// The mesh services whose pods the gateway may use, in lower case.
     pub(crate) mesh_services: Vec<String>,
 }

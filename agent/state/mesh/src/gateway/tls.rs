@@ -32,5 +32,5 @@ pub(super) fn settings(
                        TLSv1_3, or allow TLSv1_2 and a suite with ECDHE and GCM or CHACHA20";
         return Err(problem.to_owned());
     }
-    Ok(v1::GatewayTls { certificates: Vec::new(), disables_tls12, disables_tls13, cipher_suites })
+    Ok(v1::GatewayTls { disables_tls12, disables_tls13, cipher_suites, ..<_>::default() })
 }

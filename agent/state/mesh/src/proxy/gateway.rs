@@ -61,6 +61,8 @@ pub struct GatewayConfig {
     pub virtual_hosts: Vec<v1::VirtualHost>,
     /// The services of a terminating gateway, sorted by name.
     pub linked_services: Vec<LinkedService>,
+    /// Whether some routes are closed, because the gateway or its agent is too old for them.
+    pub lacks_features: bool,
 }
 
 /// The backends that a gateway needs endpoints for.
@@ -91,6 +93,7 @@ pub(super) fn compile(
         settings: v1::Gateway::default(),
         virtual_hosts: Vec::new(),
         linked_services: Vec::new(),
+        lacks_features: false,
     };
     let terminates_tls = registered.kind == ServiceKind::TerminatingGateway;
     if is_sni_gateway(registered.kind) {
@@ -176,25 +179,28 @@ fn add_routes(
     };
     // INVARIANT: the registration selects the routes and keys, not the name. A gateway on a VM may
     // have the name of one in Kubernetes.
-    let routes = match &pod_gateway {
+    let mut routes = match &pod_gateway {
         Some(gateway) => kubernetes::compile(state, topics, gateway),
         None if addresses.is_empty() => GatewayRoutes::default(),
         None => routes_from_entries(state, topics, registered.kind, service, options.viewer),
     };
     let guards = Guards::new(service, &routes);
-    let GatewayRoutes { mut listeners, mut virtual_hosts, backends, policies } = routes;
+    gateway.lacks_features = !options.supports_gateway_tls && routes.close_tls_features();
+    let GatewayRoutes { mut listeners, mut virtual_hosts, backends, policies, tls, .. } = routes;
     listeners.iter_mut().for_each(|listener| listener.addresses.clone_from(&addresses));
     restrict_trust(state, &mut listeners);
     topics.add(Topic::ConfigKind(MESH.into()));
     gateway.settings = v1::Gateway {
-        certificates: certificates::referenced_by(state, pod_gateway.as_ref(), &listeners),
         listeners,
         jwt_providers: compile_jwt_providers(entries, topics, &virtual_hosts),
         access_policies: policies.into_messages(),
         normalization: Some(request_normalization(entries)),
-        ..v1::Gateway::default()
+        ..tls.into_message()
     };
+    gateway.settings.certificates =
+        certificates::referenced_by(state, pod_gateway.as_ref(), &gateway.settings);
     if !options.supports_access_policies {
+        gateway.lacks_features |= !gateway.settings.access_policies.is_empty();
         deny_protected_routes(&mut gateway.settings, &mut virtual_hosts);
     }
     let used = &mut gateway.settings.certificates;

@@ -44,9 +44,9 @@ fn segment_prefix_keeps_the_other_conditions() {
 fn ambiguous_path_matches_the_route_of_each_reading() {
     let routes = [segment_route("/admin"), prefix_route("/")];
     let (matches, settings) = (RouteMatches::compile(&routes).unwrap(), Default::default());
-    let possible = |request| matches.possible_matches(&parse_request(request), &settings);
-    assert_eq!(possible("GET //admin"), [1, 0]);
-    assert_eq!(possible("GET /shop"), [1]);
+    let others = |text| Vec::from_iter(matches.other_matches(&parse_request(text), &settings));
+    assert_eq!(others("GET //admin"), [0]);
+    assert!(others("GET /shop").is_empty());
 }
 
 #[test]

@@ -11,16 +11,17 @@ use lictor_api::{
     limits::{LimitExceeded, MAX_NAME_BYTES, check_name},
     types::{
         gateway_api::{
-            BackendReference, GatewayRecord, MAX_GATEWAY_BYTES, MAX_RECORD_BYTES, ObjectName,
-            Record, RecordChanges, RecordKind, RecordUpdate, RouteRecord,
+            BackendReference, GatewayRecord, MAX_GATEWAY_BYTES, MAX_LISTENERS, MAX_RECORD_BYTES,
+            ObjectName, Record, RecordChanges, RecordKind, RecordUpdate, RouteRecord,
         },
         route_memory::MAX_NAMESPACE_ROUTE_BYTES,
     },
 };
 
 const MAX_DIGEST_BYTES: usize = 128;
-const MAX_LISTENERS: usize = 1024;
 const MAX_CERTIFICATES_PER_LISTENER: usize = 256;
+/// For one port or one backend.
+const MAX_CA_BUNDLES: usize = 256;
 const MAX_GATEWAYS_PER_ROUTE: usize = 128;
 const MAX_ATTACHMENTS: usize = 4096;
 const MAX_HOSTNAMES_PER_ATTACHMENT: usize = 256;
@@ -66,7 +67,9 @@ pub fn validate(changes: &RecordChanges) -> Result<(), InvalidRecord> {
 }
 
 fn check_update(update: &RecordUpdate) -> Result<(), InvalidRecord> {
-    use RecordKind::{Gateway, GatewayAccessPolicy, GrpcRoute, HttpRoute, Secret, TcpRoute};
+    use RecordKind::{
+        ConfigMap, Gateway, GatewayAccessPolicy, GrpcRoute, HttpRoute, Secret, TcpRoute, TlsRoute,
+    };
     check_not_empty("Digest", &update.digest)?;
     check_size("Digest", update.digest.len(), MAX_DIGEST_BYTES)?;
     let bytes = serde_json::to_vec(&update.record).map_or(usize::MAX, |json| json.len());
@@ -76,15 +79,17 @@ fn check_update(update: &RecordUpdate) -> Result<(), InvalidRecord> {
             check_not_empty("Certificate", &record.certificate)?;
             check_not_empty("PrivateKey", record.private_key.expose())
         }
+        (ConfigMap, Record::CaBundle(pem)) => check_not_empty("CaBundle", pem),
         (Gateway, Record::Gateway(gateway)) => check_gateway(gateway),
-        (HttpRoute | GrpcRoute | TcpRoute, Record::Route(route)) => check_route(route),
+        (HttpRoute | GrpcRoute | TcpRoute | TlsRoute, Record::Route(route)) => check_route(route),
         (GatewayAccessPolicy, Record::Policy(policy)) => {
             policy.authorizer.iter().try_for_each(check_backend)
         }
         (GatewayAccessPolicy, _) => Err(InvalidRecord::WrongKind("Policy")),
         (Secret, _) => Err(InvalidRecord::WrongKind("Certificate")),
+        (ConfigMap, _) => Err(InvalidRecord::WrongKind("CaBundle")),
         (Gateway, _) => Err(InvalidRecord::WrongKind("Gateway")),
-        (HttpRoute | GrpcRoute | TcpRoute, _) => Err(InvalidRecord::WrongKind("Route")),
+        (HttpRoute | GrpcRoute | TcpRoute | TlsRoute, _) => Err(InvalidRecord::WrongKind("Route")),
     }
 }
 
@@ -98,6 +103,11 @@ fn check_gateway(gateway: &GatewayRecord) -> Result<(), InvalidRecord> {
         for secret in &listener.certificates {
             check_object_name(["Certificates.Namespace", "Certificates.Name"], secret)?;
         }
+    }
+    check_count("ClientValidations", gateway.client_validations.len(), MAX_LISTENERS)?;
+    for validation in &gateway.client_validations {
+        check_count("Ports", validation.ports.len(), MAX_LISTENERS)?;
+        check_count("CaBundles", validation.ca_bundles.len(), MAX_CA_BUNDLES)?;
     }
     Ok(())
 }
@@ -133,6 +143,8 @@ fn check_route(route: &RouteRecord) -> Result<(), InvalidRecord> {
 
 fn check_backend(backend: &BackendReference) -> Result<(), InvalidRecord> {
     check_object_name(["Service.Namespace", "Service.Name"], &backend.service)?;
+    let bundles = backend.tls.as_ref().map_or(0, |tls| tls.ca_bundles.len());
+    check_count("CaBundles", bundles, MAX_CA_BUNDLES)?;
     check_port("backend", &backend.service.name, backend.port)
 }
 

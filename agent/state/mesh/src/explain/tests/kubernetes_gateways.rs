@@ -53,7 +53,7 @@ fn route(name: &str, host: &str, prefix: &str, service: &str) -> RecordUpdate {
     } else {
         (RecordKind::HttpRoute, "http", PortProtocol::Http)
     };
-    let backend = BackendReference { service: object(service), port: 80, protocol };
+    let backend = BackendReference { service: object(service), port: 80, protocol, tls: None };
     let splits = vec![
         v1::GatewaySplit { backend: backend.id(), weight: 3, ..Default::default() },
         v1::GatewaySplit { error_status: 500, weight: 1, ..Default::default() },
@@ -66,6 +66,7 @@ fn route(name: &str, host: &str, prefix: &str, service: &str) -> RecordUpdate {
         gateway: object("edge"),
         listener: listener.to_owned(),
         hostnames: Vec::from_iter((!is_tcp).then(|| host.to_owned())),
+        is_closed: false,
     };
     let record = RouteRecord {
         services: Vec::new(),

@@ -27,8 +27,8 @@ pub(super) fn resolve(
     let preferred = stored.map(|stored| &stored.route.mesh_service);
     let service = preferred.filter(|it| mesh_services.contains(it)).or(mesh_services.first());
     let service = service.cloned().unwrap_or_else(|| service_host(&key.name));
-    let (port, protocol) = (reference.port, reference.protocol);
-    let kubernetes = Some(ServiceBackend { key, port, protocol, mesh_services });
+    let (port, protocol, tls) = (reference.port, reference.protocol, reference.tls.clone());
+    let kubernetes = Some(ServiceBackend { key, port, protocol, tls, mesh_services });
     Backend { service, kubernetes, ..Backend::default() }
 }
 

@@ -1,6 +1,6 @@
 //! Arranges the routes of one listener of a Kubernetes Gateway into virtual hosts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_api::{mesh::v1, types::gateway_api::ListenerRecord};
 
@@ -11,6 +11,8 @@ pub(super) struct ListenerHosts {
     own_host: String,
     /// By host, in the order in which they were added.
     routes: BTreeMap<String, Vec<v1::GatewayRoute>>,
+    /// The hosts that deny all requests. `None` stands for all hosts of the listener.
+    closed: BTreeSet<Option<String>>,
 }
 
 impl ListenerHosts {
@@ -24,7 +26,12 @@ impl ListenerHosts {
                 host
             }
         };
-        Self { port: listener.port.into(), own_host: own_host.to_owned(), routes }
+        Self {
+            port: listener.port.into(),
+            own_host: own_host.to_owned(),
+            routes,
+            closed: BTreeSet::new(),
+        }
     }
 
     pub(super) fn own_host(&self) -> &str {
@@ -43,7 +50,24 @@ impl ListenerHosts {
         }
     }
 
-    pub(super) fn into_virtual_hosts(self) -> impl Iterator<Item = v1::VirtualHost> {
+    /// Makes one host deny all requests, or all hosts of the listener if `host` is `None`.
+    pub(super) fn close(&mut self, host: Option<&str>) {
+        self.closed.insert(host.map(str::to_owned));
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed.contains(&None)
+    }
+
+    pub(super) fn into_virtual_hosts(mut self) -> impl Iterator<Item = v1::VirtualHost> {
+        if self.is_closed() {
+            self.routes.clear();
+        }
+        for host in std::mem::take(&mut self.closed) {
+            // A route without splits fails every request.
+            let host = host.unwrap_or_else(|| self.own_host.clone());
+            self.routes.insert(host, vec![v1::GatewayRoute::default()]);
+        }
         let port = self.port;
         let id = move |host: &str| format!("{port}/{host}");
         let fallback = |host: &String| self.find_fallback(host).map(id).unwrap_or_default();

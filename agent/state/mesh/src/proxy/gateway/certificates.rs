@@ -1,6 +1,7 @@
 //! Collects the certificates and private keys of a gateway.
 //!
-//! INVARIANT: a gateway receives only the keys of the listeners that it serves.
+//! INVARIANT: a gateway receives only the keys of the listeners that it serves, and its own client
+//! key.
 
 use std::collections::BTreeSet;
 
@@ -15,15 +16,17 @@ use crate::{
     security::settings::check_key_file,
 };
 
-/// Returns the certificates of `listeners`, sorted by ID. Compiling the listeners has already added
-/// them to the watch set.
+/// Returns the certificates that `gateway` refers to, sorted by ID. Compiling its routes has already
+/// added them to the watch set.
 pub(super) fn referenced_by(
     state: &State,
     pod_gateway: Option<&PodGateway>,
-    listeners: &[v1::GatewayListener],
+    gateway: &v1::Gateway,
 ) -> Vec<v1::GatewayCertificate> {
-    let references = listeners.iter().flat_map(|it| &it.tls).flat_map(|tls| &tls.certificates);
-    let ids = BTreeSet::from_iter(references.map(|reference| reference.id.as_str()));
+    let references =
+        gateway.listeners.iter().flat_map(|it| &it.tls).flat_map(|tls| &tls.certificates);
+    let mut ids = BTreeSet::from_iter(references.map(|reference| reference.id.as_str()));
+    ids.extend(Some(gateway.backend_certificate.as_str()).filter(|id| !id.is_empty()));
     let certificate = |id: &str| {
         let source = match pod_gateway {
             Some(gateway) => find_secret(state, &gateway.cluster, id),

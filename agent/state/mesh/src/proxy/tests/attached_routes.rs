@@ -75,6 +75,7 @@ fn route_command(namespace: &str, parent: &str, weights: &[(&str, u32)]) -> Comm
 /// The backends are in the parent's namespace.
 fn route_record(namespace: &str, parent: &ObjectName, weights: &[(&str, u32)]) -> RouteRecord {
     let backend = |name| BackendReference {
+        tls: None,
         service: object(&parent.namespace, name),
         port: 80,
         protocol: PortProtocol::Http,

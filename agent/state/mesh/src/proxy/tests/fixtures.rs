@@ -29,6 +29,7 @@ pub(super) const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_address_guard: true,
     supports_attached_routes: true,
     supports_access_policies: true,
+    supports_gateway_tls: true,
     key_directories: &[],
     node: None,
     viewer: None,

@@ -67,7 +67,7 @@ fn state_with_listeners(listeners: &[(ListenerProtocol, u16, &str)]) -> State {
 /// Returns a route from a path prefix to port 80 of the Service `api`.
 fn route(name: &str, listener: &str, hostnames: &[&str], prefix: &str) -> RouteRecord {
     let protocol = if prefix.is_empty() { PortProtocol::Tcp } else { PortProtocol::Http };
-    let backend = BackendReference { service: in_shop("api"), port: 80, protocol };
+    let backend = BackendReference { service: in_shop("api"), port: 80, protocol, tls: None };
     let split = v1::GatewaySplit { backend: backend.id(), weight: 1, ..<_>::default() };
     let actions = v1::GatewayRoute { name: name.to_owned(), splits: vec![split], ..<_>::default() };
     let comparison = Some(Comparison::Prefix(prefix.to_owned()));
@@ -80,6 +80,7 @@ fn route(name: &str, listener: &str, hostnames: &[&str], prefix: &str) -> RouteR
             gateway: in_shop("edge"),
             listener: listener.to_owned(),
             hostnames: hostnames.iter().map(|it| (*it).to_owned()).collect(),
+            is_closed: false,
         }],
         rules: vec![RouteRule {
             matches: Vec::from_iter(conditions),
