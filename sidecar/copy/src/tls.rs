@@ -12,6 +12,7 @@ mod messages;
 mod seal;
 
 use std::{
+    cell::RefCell,
     io::{self, IoSlice},
     mem::{self, MaybeUninit},
     pin::Pin,
@@ -34,7 +35,6 @@ use self::{
     messages::{PostHandshakeParser, alert_for_error, is_close_notify},
     seal::{MAX_PLAINTEXT_BYTES, RecordEncrypter, TRAILER_BYTES, unknown_cipher_error},
 };
-use crate::{COPY_BUFFER_BYTES, THREAD_COPY_BUFFER};
 
 pub use self::seal::HEADER_BYTES;
 
@@ -474,6 +474,11 @@ fn buffer_unwritten(mut taken: usize, slices: &[IoSlice<'_>], rest: &mut Vec<u8>
     }
 }
 
+thread_local! {
+    /// The copy loop's buffer is in use while it reads a TLS stream that runs inside this one.
+    static THREAD_RECORD_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
 impl AsyncRead for TlsStream {
     fn poll_read(
         self: Pin<&mut Self>,
@@ -487,12 +492,8 @@ impl AsyncRead for TlsStream {
                 buffer.advance(length);
                 return Poll::Ready(Ok(()));
             }
-            // Borrowing the thread's scratch buffer cannot panic here, although the copy loop calls
-            // this method while it has borrowed that buffer. The copy loop always passes space for
-            // a whole record, so its calls return earlier.
-            return THREAD_COPY_BUFFER.with_borrow_mut(|scratch| {
-                scratch.resize(COPY_BUFFER_BYTES, 0);
-                let record = &mut scratch[..MAX_RECORD_BYTES];
+            return THREAD_RECORD_BUFFER.with_borrow_mut(|record| {
+                record.resize(MAX_RECORD_BYTES, 0);
                 let length = ready!(stream.poll_receive(cx, record))?;
                 let (fitting, rest) = record[..length].split_at(length.min(buffer.remaining()));
                 buffer.put_slice(fitting);
