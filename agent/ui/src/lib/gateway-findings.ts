@@ -4,12 +4,11 @@
 import type { Finding } from './findings';
 import { plural, word } from './format';
 import {
-  backendName,
   describeJwt,
   describeMatch,
+  describeSplits,
   ownResponse,
   protocolName,
-  splitNote,
   type GatewayExplanation,
   type GatewayRoute,
   type ObjectName,
@@ -30,7 +29,7 @@ export const describeCommand = (kind: string, { Namespace, Name }: ObjectName) =
   `kubectl -n ${word(Namespace)} describe ${kind.toLowerCase()} ${word(Name)}`;
 
 const forwardsTo = (route: GatewayRoute, service: string) =>
-  !ownResponse(route) && route.Splits.some((split) => fold(split.Service) === fold(service) && split.Percent > 0 && !split.ErrorStatus);
+  !ownResponse(route) && [...route.Splits, ...(route.Mirrors ?? [])].some((split) => fold(split.Service) === fold(service) && split.Percent > 0 && !split.ErrorStatus);
 
 /** Whether a route of a Kubernetes gateway forwards to `destination`, so that a Service selects the endpoints. */
 export const isServiceBackend = (gateway: GatewayExplanation | undefined, destination: string) =>
@@ -77,7 +76,7 @@ function listenerFindings(gateway: GatewayExplanation, call: Call) {
   if (!Routes.length) {
     const entry = Kind === 'api-gateway' ? `an http-route or tcp-route whose parent is ${source}` : `${Kind}/${source}`;
     const mend = KubernetesGateway
-      ? `attach an HTTPRoute, GRPCRoute or TCPRoute with its Service in backendRefs; if one exists, check its status and ${describeCommand('gateway', KubernetesGateway)}`
+      ? `attach a route such as an HTTPRoute with its Service in backendRefs; if one exists, check its status and ${describeCommand('gateway', KubernetesGateway)}`
       : `add ${destination} to ${entry}`;
     return [finding('broken', 'listener', `no listener of ${source} has a route to ${destination}`, mend)];
   }
@@ -92,13 +91,15 @@ function listenerFindings(gateway: GatewayExplanation, call: Call) {
 }
 
 function routeFinding(route: GatewayRoute, { destination }: Call) {
-  const { Listener, Hosts, Name, KubernetesRoute, Splits } = route;
+  const { Listener, Hosts, Name, KubernetesRoute, Splits, Mirrors } = route;
   const parts = [`port ${Listener.Port} (${protocolName(Listener)})`, Hosts.length && `host ${Hosts.join(' or ')}`, Name && `route ${Name}`];
   const place = parts.filter(Boolean).join(', ');
   const mend = `change the request or the routes${KubernetesRoute ? `: ${describeCommand(KubernetesRoute.Kind, KubernetesRoute.Name)}` : ''}`;
   if (ownResponse(route)) return finding('broken', 'listener', `${place}: the response is ${ownResponse(route)}`, mend);
-  const text = `${place}: ${describeMatch(route)} go to ${Splits.map((split) => backendName(split) + splitNote(split, Listener)).join(', ')}`;
+  const copies = Mirrors ? `; copies go to ${describeSplits(Mirrors, Listener)}` : '';
+  const text = `${place}: ${describeMatch(route)} go to ${describeSplits(Splits, Listener)}${copies}`;
   if (!forwardsTo(route, destination)) return finding('broken', 'listener', `${text}, so none reach ${destination}`, mend);
-  const conditions = [describeJwt(route) && `they need ${describeJwt(route)}`, ...(route.AccessRules ?? [])];
+  const certificate = Listener.RequiresClientCertificate && 'they need a client certificate';
+  const conditions = [certificate, describeJwt(route) && `they need ${describeJwt(route)}`, ...(route.AccessRules ?? [])];
   return finding('ok', 'listener', [text, ...conditions].filter(Boolean).join('; '));
 }

@@ -4,12 +4,19 @@ export const GATEWAYS_PATH = '/v1/internal/gateways';
 
 export type GatewayKind = 'api-gateway' | 'ingress-gateway';
 
-export type Listener = { Port: number; IsHttp: boolean; HasTLS: boolean; RedirectsToHTTPS: boolean };
+export type Listener = {
+  Port: number;
+  IsHttp: boolean;
+  HasTLS: boolean;
+  RedirectsToHTTPS: boolean;
+  PassesTLSThrough?: boolean;
+  RequiresClientCertificate?: boolean;
+};
 
 export type ObjectName = { Namespace: string; Name: string };
 
 /** With an `ErrorStatus`, `Service` can be empty or name a service that does not exist. */
-export type GatewaySplit = { Service: string; Percent: number; ErrorStatus: number; IsOutsideMesh?: boolean };
+export type GatewaySplit = { Service: string; Percent: number; ErrorStatus: number; IsOutsideMesh?: boolean; TLSServerName?: string };
 
 export type GatewayRoute = {
   Listener: Listener;
@@ -25,6 +32,8 @@ export type GatewayRoute = {
   /** The `x-lictor-reason` if the gateway refuses every request of the route. */
   Refusal: string;
   Splits: GatewaySplit[];
+  /** The backends that get copies, each with its share of all requests. */
+  Mirrors?: GatewaySplit[];
 };
 
 export type Condition = { Type: string; Status: string; Reason: string; Message: string; Resource?: { Name: string; SectionName: string } | null };
@@ -67,7 +76,10 @@ export const isHealthyCondition = ({ Type, Status }: Condition) => (Status === '
 
 export const unhealthyCondition = (status: EntryStatus | undefined) => status?.Conditions?.find((one) => !isHealthyCondition(one));
 
-export const protocolName = ({ IsHttp, HasTLS }: Listener) => (IsHttp ? (HasTLS ? 'HTTPS' : 'HTTP') : HasTLS ? 'TLS' : 'TCP');
+export function protocolName({ IsHttp, HasTLS, PassesTLSThrough }: Listener) {
+  if (IsHttp) return HasTLS ? 'HTTPS' : 'HTTP';
+  return PassesTLSThrough ? 'TLS passthrough' : HasTLS ? 'TLS' : 'TCP';
+}
 
 /** Returns the name of the `http-route` entry that a route comes from. */
 export const routeEntry = ({ Name }: GatewayRoute) => Name.replace(/\/\d+$/, '');
@@ -84,15 +96,18 @@ const REFUSALS: Record<string, string> = {
 };
 
 /** Describes the response of a route that forwards nothing. Empty for other routes. */
-export function ownResponse({ RedirectStatus, Refusal }: GatewayRoute) {
+export function ownResponse({ RedirectStatus, Refusal, Listener }: GatewayRoute) {
   if (RedirectStatus) return `a redirect with status ${RedirectStatus}`;
+  if (Refusal && !Listener.IsHttp) return `a reset, because the route or its access policy is not usable (${Refusal})`;
   return REFUSALS[Refusal] ?? Refusal;
 }
 
 export const backendName = ({ Service }: GatewaySplit) => Service || 'an invalid backend';
 
 /** Returns the text that follows a backend's name. */
-export function splitNote({ Percent, ErrorStatus }: GatewaySplit, { IsHttp }: Listener) {
+export function splitNote({ Percent, ErrorStatus, TLSServerName }: GatewaySplit, { IsHttp }: Listener) {
   if (ErrorStatus) return ` (${Percent}%, ${IsHttp ? `status ${ErrorStatus}` : 'reset'})`;
-  return Percent < 100 ? ` (${Percent}%)` : '';
+  return (TLSServerName ? ` over TLS as ${TLSServerName}` : '') + (Percent < 100 ? ` (${Percent}%)` : '');
 }
+
+export const describeSplits = (splits: GatewaySplit[], listener: Listener) => splits.map((split) => backendName(split) + splitNote(split, listener)).join(', ');

@@ -26,6 +26,16 @@ test('a backend outside the mesh needs endpoints but no intention', () => {
   expect(summary(steps([ROUTE], 0), 'edge', BACKEND).text).toContain('has no ready endpoint');
 });
 
+test('a mirror counts as a route, and TLS settings are named', () => {
+  const Listener = { Port: 443, IsHttp: true, HasTLS: true, RequiresClientCertificate: true };
+  const Splits = [{ Service: 'web', Percent: 100, TLSServerName: 'web.test' }];
+  const found = steps([{ ...ROUTE, Listener, Splits, Mirrors: [{ Service: BACKEND, Percent: 5 }] }], 1).find((step) => step.subject === 'listener');
+  expect([found?.verdict, found?.text]).toEqual([
+    'ok',
+    `port 443 (HTTPS): all requests go to web over TLS as web.test; copies go to ${BACKEND} (5%); they need a client certificate`,
+  ]);
+});
+
 test('missing routes and pods point to the Gateway object', () => {
   for (const found of [steps([], 1), steps([ROUTE], 1, [])]) {
     expect(found.filter((step) => step.verdict !== 'ok').map((step) => step.mend)).toEqual([expect.stringContaining('kubectl -n shop describe gateway edge')]);

@@ -6,6 +6,7 @@
     backendName,
     describeJwt,
     describeMatch,
+    describeSplits,
     GATEWAYS_PATH,
     isHealthyCondition,
     kindName,
@@ -52,6 +53,8 @@
         <div>{#if gateway?.KubernetesGateway}{route.Name}{:else}<a href={to('config', 'http-route', routeEntry(route))}>{route.Name}</a>{/if}</div>
       {/if}
       <p>{describeMatch(route)}</p>
+      {#if route.Listener.PassesTLSThrough}<p class="quiet small">TLS passes through</p>{/if}
+      {#if route.Listener.RequiresClientCertificate}<p class="quiet small">Requires a client certificate</p>{/if}
       {#if describeJwt(route)}<p class="quiet small">Requires {describeJwt(route)}</p>{/if}
       {#each route.AccessRules ?? [] as rule, at (at)}<p class="quiet small">Access: {rule}</p>{/each}
     </td>
@@ -66,6 +69,7 @@
             {#if denied.has(fold(split.Service))}<State state="deny" word="denied" />{/if}
           </p>
         {/each}
+        {#if route.Mirrors}<p class="quiet small">Copies go to {describeSplits(route.Mirrors, route.Listener)}</p>{/if}
       {/if}
     </td>
   </tr>
@@ -78,7 +82,7 @@
         {#if gateway.KubernetesGateway}
           {const { Namespace: namespace, Name: object } = $derived(gateway.KubernetesGateway)}
           <div>
-            <p>The Kubernetes Gateway {namespace}/{object} defines the listeners. Its HTTPRoute, GRPCRoute and TCPRoute objects define the routes. To see its status, run:</p>
+            <p>The Kubernetes Gateway {namespace}/{object} defines the listeners. Objects such as HTTPRoutes define the routes. To see its status, run:</p>
             <Copy text={describeCommand('gateway', gateway.KubernetesGateway)} />
           </div>
         {:else if gateway.HasEntry}
