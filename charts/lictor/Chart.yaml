@@ -40,7 +40,7 @@ annotations:
     - kind: added
       description: Harmless values of Consul's chart are accepted with a note. The notes list the defaults that differ.
     - kind: added
-      description: The Gateway API, off by default. Consul's apiGateway values turn it on, and the operator can then read all Secrets.
+      description: The Gateway API, off by default. Consul's apiGateway values turn it on, and the operator can then read all Secrets and ConfigMaps.
     - kind: added
       description: Terminating, ingress and mesh gateways, with the CRDs TerminatingGateway and IngressGateway.
     - kind: removed

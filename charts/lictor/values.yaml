@@ -545,7 +545,7 @@ mesh:
 # chart installs no Gateway API CRDs, so install them before or after lictor. Gateway pods use the sidecar's image and
 # its settings for metrics and logging.
 gatewayAPI:
-  # If true, the operator may read all Secrets in the cluster, and manage all Deployments, Services and ServiceAccounts.
+  # If true, the operator may read all Secrets and ConfigMaps in the cluster, and manage all Deployments, Services and ServiceAccounts.
   # If null, the Gateway API is on only if Consul's values connectInject.apiGateway or apiGateway are set.
   # If false, in a cluster with that API, the operator may still mark the statuses of its Gateways as disabled.
   # @schema [true, false, null]

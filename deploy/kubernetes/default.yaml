@@ -560,9 +560,11 @@ spec:
                       description: Kind of the object.
                       enum:
                       - Gateway
+                      - ListenerSet
                       - HTTPRoute
                       - GRPCRoute
                       - TCPRoute
+                      - TLSRoute
                       type: string
                     name:
                       description: Name of the object.

@@ -8,10 +8,12 @@ use serde_yaml::Value;
 use crate::objects::{shipped, text, title};
 
 /// The operator's additional permissions with `gatewayAPI.enabled`.
-const GATEWAY_API_PERMISSIONS: [&str; 22] = [
+const GATEWAY_API_PERMISSIONS: [&str; 28] = [
     "clusterrolebindings mesh-system:mesh-cleanup-gateways: delete patch",
     "clusterroles mesh-system:mesh-cleanup-gateways: delete patch",
     "backendtlspolicies: list watch",
+    "backendtlspolicies/status: patch",
+    "configmaps: get list watch",
     "deployments: create delete get list patch watch",
     "gatewayaccesspolicies: list watch",
     "gatewayaccesspolicies/status: patch",
@@ -24,6 +26,8 @@ const GATEWAY_API_PERMISSIONS: [&str; 22] = [
     "grpcroutes/status: patch",
     "httproutes: list watch",
     "httproutes/status: patch",
+    "listenersets: list watch",
+    "listenersets/status: patch",
     "poddisruptionbudgets: create delete list patch watch",
     "referencegrants: list watch",
     "secrets: get list watch",
@@ -31,6 +35,8 @@ const GATEWAY_API_PERMISSIONS: [&str; 22] = [
     "services: create delete get list patch watch",
     "tcproutes: list watch",
     "tcproutes/status: patch",
+    "tlsroutes: list watch",
+    "tlsroutes/status: patch",
 ];
 
 /// Returns the RBAC permissions of one component, as one line per resource and resource name. `set`
@@ -184,6 +190,14 @@ fn cleanup_permissions_survive_uninstall() {
         "grpcroutes/status: patch",
         "httproutes: list",
         "httproutes/status: patch",
+        "backendtlspolicies: list",
+        "backendtlspolicies/status: patch",
+        "gatewayaccesspolicies: list",
+        "gatewayaccesspolicies/status: patch",
+        "listenersets: list",
+        "listenersets/status: patch",
+        "tlsroutes: list",
+        "tlsroutes/status: patch",
         "tcproutes: list",
         "tcproutes/status: patch",
         "leases mesh-operator: delete",

@@ -23,7 +23,7 @@
 {{- $isUsed = true }}
 {{- if not $api.enabled }}
 {{- $_ := set $api "enabled" true }}
-{{- include "lictor.note" (list $root (printf "%s turns on the Gateway API, so the operator may read all Secrets and manage all Deployments; to prevent this, set gatewayAPI.enabled=false" $path)) }}
+{{- include "lictor.note" (list $root (printf "%s turns on the Gateway API, so the operator may read all Secrets and ConfigMaps, and manage all Deployments; to prevent this, set gatewayAPI.enabled=false" $path)) }}
 {{- end }}
 {{- include "lictor.convertConsulGateway" (list $root $path $block) }}
 {{- end }}

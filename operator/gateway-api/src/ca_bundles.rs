@@ -28,8 +28,7 @@ const KEY: &str = "ca.crt";
 /// # Errors
 /// The message names the key of the ConfigMap and the fix.
 pub fn read_ca_bundle(config_map: &ConfigMap) -> Result<Arc<Record>, String> {
-    let is_own = config_map.metadata.name.as_deref() == Some(ROOTS_CONFIG_MAP);
-    let key = if is_own { ROOTS_KEY } else { KEY };
+    let key = key_of(config_map.metadata.name.as_deref().unwrap_or_default());
     let text = config_map.data.as_ref().and_then(|it| Some(it.get(key)?.clone().into_bytes()));
     // kubectl stores a file that is not UTF-8 as binary data.
     let bytes = text.or_else(|| Some(config_map.binary_data.as_ref()?.get(key)?.0.clone()));
@@ -104,7 +103,7 @@ impl<'a> CaBundles<'a> {
         let problem = match self.config_maps.get(&key) {
             Some(Ok(_)) => return Ok(name),
             Some(Err(error)) => format!("is not valid: {error}"),
-            None => format!("does not exist: create it with the key {KEY}"),
+            None => format!("does not exist: create it with the key {}", key_of(&name.name)),
         };
         Err(Problem::new(INVALID, format!("the ConfigMap {} {problem}", quote_object(&name))))
     }
@@ -134,6 +133,10 @@ impl ResolvedCas {
         let empty = || Problem::new(NO_VALID_CA, "caCertificateRefs is empty: name a ConfigMap");
         Err(self.unresolved.clone().map_or_else(empty, |it| it.with_reason(NO_VALID_CA)))
     }
+}
+
+fn key_of(config_map: &str) -> &'static str {
+    if config_map == ROOTS_CONFIG_MAP { ROOTS_KEY } else { KEY }
 }
 
 fn check_kind(spec: &ObjectReferenceSpec, reason: &'static str) -> Result<(), Problem> {

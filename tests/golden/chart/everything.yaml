@@ -802,8 +802,10 @@ metadata:
     helm.sh/chart: lictor-0.5.0
   annotations: {helm.sh/resource-policy: keep}
 rules:
-  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses, gateways, httproutes, grpcroutes, tcproutes], verbs: [list]}
-  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status, tcproutes/status], verbs: [patch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses, gateways, listenersets, httproutes, grpcroutes, tcproutes, tlsroutes, backendtlspolicies], verbs: [list]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status, gateways/status, listenersets/status, httproutes/status, grpcroutes/status, tcproutes/status, tlsroutes/status, backendtlspolicies/status], verbs: [patch]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [list]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies/status], verbs: [patch]}
 ---
 # Source: lictor/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -855,13 +857,13 @@ rules:
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   # Report problems as Events.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
-  # Read the Gateway API's resources and update their status. Grants and policies get no status.
-  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses, gateways, httproutes, grpcroutes, tcproutes, referencegrants, backendtlspolicies], verbs: [list, watch]}
-  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status, tcproutes/status], verbs: [patch]}
+  # Read the Gateway API's resources and update their status. Grants get no status.
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses, gateways, listenersets, httproutes, grpcroutes, tcproutes, tlsroutes, backendtlspolicies, referencegrants], verbs: [list, watch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status, gateways/status, listenersets/status, httproutes/status, grpcroutes/status, tcproutes/status, tlsroutes/status, backendtlspolicies/status], verbs: [patch]}
   # Create the classes in gatewayAPI.classNames. resourceNames cannot restrict an ordinary create request.
   - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [create]}
-  # A listener's certificate can be in any namespace.
-  - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch]}
+  # Certificates and CAs can be in any namespace.
+  - {apiGroups: [""], resources: [secrets, configmaps], verbs: [get, list, watch]}
   # Manage each Gateway's workload in the Gateway's namespace.
   - {apiGroups: [apps], resources: [deployments], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [""], resources: [services, serviceaccounts], verbs: [get, list, watch, create, patch, delete]}
@@ -2348,7 +2350,7 @@ webhooks:
       # Rejects the edits that would stop a serving Gateway.
       - apiGroups: [gateway.networking.k8s.io]
         apiVersions: ["*"]
-        resources: [gatewayclasses, gateways, grpcroutes, httproutes, tcproutes]
+        resources: [gatewayclasses, gateways, grpcroutes, httproutes, tcproutes, tlsroutes]
         operations: [UPDATE]
         scope: "*"
       - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [UPDATE], scope: Namespaced}

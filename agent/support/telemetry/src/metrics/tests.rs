@@ -95,7 +95,8 @@ omits a gateway's requests that have no backend.
 
 For an HTTPRoute or a GRPCRoute on a Kubernetes Service, `route` is `NAME.NAMESPACE/RULE`.
 `target` is the backend Service, as `NAME.NAMESPACE.svc`. Only these routes and gateways have the
-results `no_route` and `invalid_route`.
+results `no_route`, `invalid_route` and `mirror_dropped`. The copies for a mirror have the `route`
+`NAME.NAMESPACE/RULE/mirror`. Only Kubernetes Gateways have the result `misdirected`.
 
 A sidecar has separate series for up to 500 combinations of route and target. It counts further
 combinations with `other` as their route and target. The series of a removed route disappear after
