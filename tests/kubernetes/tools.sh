@@ -15,7 +15,7 @@ bin=${XDG_CACHE_HOME:-$HOME/.cache}/lictor/kube-${kubernetes#v}
 
 "$here/../install-packages" containerd:containerd runc:runc /usr/lib/cni/bridge:containernetworking-plugins iptables:iptables \
   conntrack:conntrack etcd:etcd-server busybox:busybox-static openssl:openssl buildah:buildah dig:dnsutils jq:jq \
-  curl:curl ip:iproute2 nsenter:util-linux '/usr/lib/postgresql/*/bin/initdb:postgresql' redis-server:redis-server
+  curl:curl ip:iproute2 nginx:nginx nsenter:util-linux '/usr/lib/postgresql/*/bin/initdb:postgresql' redis-server:redis-server
 
 fetch() { # Kubernetes and helm as conda-forge has built them
   local work=$bin/.conda programs=(kube-{apiserver,controller-manager,scheduler,proxy} kubelet kubectl helm)

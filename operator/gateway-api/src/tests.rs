@@ -4,16 +4,21 @@ mod backends;
 mod edits;
 mod gateways;
 mod limits;
+mod listener_sets;
+mod mirrors;
 mod parents;
 mod policies;
 mod rules;
 mod services;
 mod statuses;
+mod tls_backends;
+mod tls_listeners;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use lictor_api::types::gateway_api::{
-    CertificateRecord, ListenerRecord, Record, RecordKey, RecordKind, RecordUpdate, RouteRecord,
+    CertificateRecord, GatewayRecord, ListenerRecord, Record, RecordKey, RecordKind, RecordUpdate,
+    RouteRecord,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -104,6 +109,10 @@ impl Cluster {
     fn add_certificate(&mut self, name: &str, bytes: usize) {
         let record = CertificateRecord { certificate: "c".repeat(bytes), private_key: "k".into() };
         self.certificates.insert(key(name), Ok(Arc::new(Record::Certificate(record))));
+    }
+
+    fn add_ca(&mut self, name: &str) {
+        self.ca_bundles.insert(key(name), Ok(Arc::new(Record::CaBundle(name.to_owned()))));
     }
 
     /// The parent is `shop/edge`, unless `spec` names parents.
@@ -197,12 +206,15 @@ fn gateway_status<'a>(outputs: &'a Outputs, name: &str) -> &'a GatewayStatus {
     &outputs.gateway_statuses[&key(name)]
 }
 
-/// Returns the listeners in the record of `edge`.
-fn listener_records(outputs: &Outputs) -> &[ListenerRecord] {
+fn edge_record(outputs: &Outputs) -> &GatewayRecord {
     match &*outputs.records[&record_key(RecordKind::Gateway, "edge")] {
-        Record::Gateway(record) => &record.listeners,
+        Record::Gateway(record) => record,
         other => panic!("{other:?}"),
     }
+}
+
+fn listener_records(outputs: &Outputs) -> &[ListenerRecord] {
+    &edge_record(outputs).listeners
 }
 
 /// Returns the conditions for the first parent of the only route with this name.

@@ -2,7 +2,10 @@
 
 mod fixture;
 mod mesh_backends;
+mod mirrors;
 mod plaintext_backends;
+mod tls_backends;
+mod tls_listeners;
 
 use std::{
     net::{Ipv4Addr, SocketAddr},

@@ -13,6 +13,7 @@ mod relay;
 mod reports;
 mod server;
 mod sidecar;
+mod tls_server;
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -27,7 +28,7 @@ pub(crate) use self::{
     ca::{Ca, TEST_POD_ID},
     foreign::{
         start_sidecar_without_reuse, start_third_party_proxy, tls_connect, tls_echo,
-        tls_echo_with_alpn, tls_handshake,
+        tls_echo_with_alpn, tls_handshake, tls_handshake_for,
     },
     metrics::{install_metrics, sum_metric},
     network::{IpFamilyAddresses, TestNamespaces, as_user, connect_as, listen},
@@ -40,6 +41,7 @@ pub(crate) use self::{
         Running, client_config, config, destination, local_upstream, start,
         start_multi_service_sidecar, wait_until_ready,
     },
+    tls_server::start_tls_server,
 };
 
 pub(crate) const TRUST_DOMAIN: &str = "11111111-2222-3333-4444-555555555555.consul";

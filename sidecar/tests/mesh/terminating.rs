@@ -12,10 +12,10 @@ use tokio::{
     time::timeout,
 };
 
-use self::fixture::{CALLER, Egress, GATEWAY, expect_page, external, start_tls_server};
+use self::fixture::{CALLER, Egress, GATEWAY, expect_page, external};
 use crate::support::{
     Ca, HttpApplication, Server, TEST_TIMEOUT, eventually, exchange, request, round_trip,
-    start_echo_server, unused_address,
+    start_echo_server, start_tls_server, unused_address,
 };
 
 /// Starts an application that responds with its name and the head of the request.

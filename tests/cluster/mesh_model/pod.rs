@@ -192,8 +192,12 @@ fn route_record(service: Service, protocol: PortProtocol, percent: u8) -> RouteR
         port: PORT,
         protocol,
     });
+    // A copy to the split's own backend fails only with its original, so no diagnosis changes.
+    let mirror =
+        |backend| v1::RequestMirror { backend, numerator: 1, denominator: 2, ..<_>::default() };
     let split = |(backend, weight): (&BackendReference, u8)| v1::GatewaySplit {
         backend: backend.id(),
+        mirrors: vec![mirror(backend.id())],
         weight: weight.into(),
         ..<_>::default()
     };

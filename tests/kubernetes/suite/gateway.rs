@@ -3,6 +3,7 @@
 pub(crate) mod access_policies;
 pub(crate) mod mesh_routes;
 pub(crate) mod production;
+pub(crate) mod tls;
 
 use std::fs;
 

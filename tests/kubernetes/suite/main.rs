@@ -279,6 +279,10 @@ const PHASES: &[Phase] = &[
         gateway::production::edits_stop_no_request => "no edit stops a serving Gateway",
         gateway::production::trusts_only_its_load_balancer =>
             "a Gateway follows trusted hops and the PROXY protocol",
+        gateway::tls::reaches_nginx => "a Gateway reaches nginx over TLS, with and without a sidecar",
+        gateway::tls::passes_tls_through => "a ListenerSet and a TLSRoute pass TLS through to nginx",
+        gateway::tls::follows_the_ca => "a bad CA stops the requests, and a good one resumes them",
+        gateway::tls::exposes_the_ui => "a Gateway exposes the web UI",
         gateway::access_policies::restricts_one_route => "an access policy restricts one route",
         gateway::access_policies::invalid_policy_denies_its_route =>
             "an invalid access policy denies its route, and has a status",

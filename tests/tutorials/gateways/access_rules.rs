@@ -53,7 +53,7 @@ pub(super) fn listener_and_route_networks_combine(edge: &mut Edge) {
         assert_eq!(found, expected, "{source:?}");
     }
     edge.blue.take_requests();
-    for path in ["//admin", "/%61dmin", "/a/../admin", "/a/..%2fadmin", "/admin;a"] {
+    for path in ["//admin", "/%61dmin", "/a/../admin", "/a/..%2fadmin", "/admin;a", "/ADMIN"] {
         let status = client.with_source(GUEST).send(&format!("GET {path}"), &[]).status();
         assert!(matches!(status, 400 | 403), "{path}: {status}");
     }

@@ -84,9 +84,9 @@ fn a_class_with_parameters_rejects_its_gateways() {
 }
 
 #[test]
-fn a_gateway_reports_listener_sets_and_keeps_serving() {
+fn a_gateway_reports_invalid_allowed_listeners_and_keeps_serving() {
     let mut cluster = Cluster::with_listeners(HTTP);
-    let spec = format!("listeners: [{HTTP}], allowedListeners: {{namespaces: {{from: All}}}}");
+    let spec = format!("listeners: [{HTTP}], allowedListeners: {{namespaces: {{from: Any}}}}");
     cluster.add_gateway("edge", &spec);
     let outputs = cluster.translate();
     let conditions = &gateway_status(&outputs, "edge").conditions;

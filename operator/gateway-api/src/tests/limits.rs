@@ -63,3 +63,20 @@ fn a_shared_certificate_counts_once_against_the_limit() {
     let conditions = &gateway_status(&outputs, "edge").listeners[2].conditions;
     assert_condition(conditions, "ResolvedRefs", "False InvalidCertificateRef");
 }
+
+#[test]
+fn oversized_route_with_access_rules_closes_its_hosts() {
+    let mut cluster = Cluster::with_listeners(HTTP);
+    cluster.add_route(
+        HttpRoute,
+        "large",
+        &format!("hostnames: [a.test], rules: [{{{}}}]", large_rule(74)),
+    );
+    let spec = "targetRefs: [{kind: HTTPRoute, name: large}], allowedNetworks: [10.0.0.0/8]";
+    let policy = crate::Policy::of(cluster.object("guard", spec));
+    cluster.access_policies.insert(super::key("guard"), policy);
+    let outputs = cluster.translate();
+    let [attachment] = &route_record(&outputs, "large").unwrap().attachments[..] else { panic!() };
+    assert!(attachment.is_closed && attachment.hostnames == ["a.test"], "{attachment:?}");
+    assert_condition(route_conditions(&outputs, "large"), "Accepted", "False LimitExceeded");
+}

@@ -69,6 +69,10 @@ impl Gateway {
         Self { server, running, http, tcp }
     }
 
+    pub(super) fn update_settings(&self, change: impl FnOnce(&mut v1::Gateway)) {
+        self.server.mesh.update_sidecar_config(NAME, |it| change(it.gateway.as_mut().unwrap()));
+    }
+
     pub(super) fn publish_endpoints(&self, endpoints: &[v1::Endpoint]) {
         self.server.mesh.update_sidecar_config(NAME, |config| {
             config.upstreams[0].endpoints = endpoints.to_vec();
@@ -98,6 +102,16 @@ pub(super) fn backend(id: &str, endpoints: &[v1::Endpoint]) -> v1::Upstream {
 
 pub(super) fn split(id: &str, weight: u32) -> v1::GatewaySplit {
     v1::GatewaySplit { backend: id.to_owned(), service: id.to_owned(), weight, ..<_>::default() }
+}
+
+pub(super) fn certificate(id: &str, pair: (String, String)) -> v1::GatewayCertificate {
+    let pair = v1::InlineKeyPair { certificate_pem: pair.0, private_key_pem: pair.1 };
+    let source = Some(v1::gateway_certificate::Source::Inline(pair));
+    v1::GatewayCertificate { id: id.to_owned(), source }
+}
+
+pub(super) fn first_bundle() -> v1::TrustedCas {
+    v1::TrustedCas { bundles: vec![0], ..<_>::default() }
 }
 
 pub(super) fn plaintext(address: SocketAddr) -> v1::Endpoint {

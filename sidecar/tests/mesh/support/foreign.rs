@@ -71,6 +71,17 @@ pub(crate) async fn tls_handshake(
     certificate: Option<(String, String)>,
     protocols: &[&str],
 ) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
+    let address = tcp.peer_addr()?.ip().to_string();
+    tls_handshake_for(&address, tcp, certificate, protocols).await
+}
+
+/// Like [`tls_handshake`], but sends a server name.
+pub(crate) async fn tls_handshake_for(
+    name: &str,
+    tcp: TcpStream,
+    certificate: Option<(String, String)>,
+    protocols: &[&str],
+) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -81,8 +92,8 @@ pub(crate) async fn tls_handshake(
         Some((chain, key)) => builder.with_client_auth_cert(chain, key).unwrap(),
     };
     tls.alpn_protocols = alpn_names(protocols);
-    let public = tcp.peer_addr()?;
-    TlsConnector::from(Arc::new(tls)).connect(ServerName::IpAddress(public.ip().into()), tcp).await
+    let name = ServerName::try_from(name.to_owned()).unwrap();
+    TlsConnector::from(Arc::new(tls)).connect(name, tcp).await
 }
 
 /// Starts a TLS server that imitates a third-party proxy and supports only the given ALPN

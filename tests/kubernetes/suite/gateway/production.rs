@@ -25,7 +25,7 @@ fn set_filters(cluster: &Cluster, filters: &Value) -> Result<String, String> {
     cluster.apply_to(GATEWAY_NAMESPACE, &route("plain", &rule))
 }
 
-fn patch(cluster: &Cluster, target: &str, spec: &Value) -> Result<String, String> {
+pub(super) fn patch(cluster: &Cluster, target: &str, spec: &Value) -> Result<String, String> {
     cluster.try_kubectl(&[
         "-n",
         GATEWAY_NAMESPACE,
@@ -37,7 +37,7 @@ fn patch(cluster: &Cluster, target: &str, spec: &Value) -> Result<String, String
     ])
 }
 
-fn address(cluster: &Cluster) -> String {
+pub(super) fn address(cluster: &Cluster) -> String {
     kubectl(cluster, &["get", "gateway/kiosk", "-o=jsonpath={.status.addresses[0].value}"])
 }
 
@@ -81,12 +81,12 @@ pub(crate) fn edits_stop_no_request(cluster: &Cluster) {
                 .expect_err("a rejection")
                 .contains("would stop traffic")
         );
-        let mirror = json!({"type": "RequestMirror", "requestMirror": {"backendRef": {"name": "kiosk", "port": 80}}});
+        let mirror = json!({"type": "RequestMirror", "requestMirror": {"backendRef": {"name": "missing", "port": 80}}});
         set_filters(cluster, &json!([mirror, host("set")])).expect("the request succeeds");
         expect(cluster, "/cgi-bin/seen", "inner.test 200");
         eventually("doctor reports the mirror", 30, || {
             let report = cluster.lictor(&["doctor"]).unwrap_or_else(|report| report);
-            if report.contains("/plain (UnsupportedValue)") { Ok(()) } else { Err(report) }
+            if report.contains("/plain (BackendNotFound)") { Ok(()) } else { Err(report) }
         });
         set_filters(cluster, &json!([])).expect("the request succeeds");
     });

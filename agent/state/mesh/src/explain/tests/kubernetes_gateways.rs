@@ -192,3 +192,24 @@ fn only_a_gateway_calls_services_outside_the_mesh() {
         assert_eq!(is_call_outside_mesh(&state, &row), expected, "{row:?}");
     }
 }
+
+#[test]
+fn mirror_is_listed_with_its_share_of_all_requests() {
+    let mut state = kubernetes_gateway();
+    let mut changed = route("exact", "a.shop.test", "/new", "new");
+    let Record::Route(record) = Arc::make_mut(&mut changed.record) else { panic!("a route") };
+    let copy = BackendReference { service: object("old"), ..record.backends[0].clone() };
+    let mirror =
+        v1::RequestMirror { backend: copy.id(), numerator: 1, denominator: 5, ..<_>::default() };
+    record.rules[0].actions.0.splits[0].mirrors.push(mirror);
+    record.backends.push(copy);
+    let changes = RecordChanges {
+        cluster: "kubernetes".to_owned(),
+        updated: vec![changed],
+        removed: Vec::new(),
+    };
+    apply(&mut state, Command::GatewayRecords(Box::new(changes)));
+    let route = explain_path(&state, "/new").gateway.unwrap().routes.remove(0);
+    assert!(route.forwards_to(OLD), "{route:?}");
+    assert_eq!(Vec::from_iter(route.mirrors.iter().map(|it| it.percent)), [15.0]);
+}

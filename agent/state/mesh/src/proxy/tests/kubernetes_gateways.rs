@@ -1,5 +1,7 @@
 //! Tests for the listeners, routes and backends of Kubernetes Gateways.
 
+mod tls;
+
 use lictor_api::{
     mesh::v1::{self, text_match::Comparison},
     types::{
