@@ -35,9 +35,8 @@ pub fn read_ca_bundle(config_map: &ConfigMap) -> Result<Arc<Record>, String> {
     let bytes =
         bytes.ok_or_else(|| format!("it has no key {key}: store the CA certificates there"))?;
     let pem = String::from_utf8_lossy(&text_file::to_utf8(bytes).unwrap_or_default()).into_owned();
-    if !serde_json::to_vec(&pem)
-        .is_ok_and(|json| json.len() + r#"{"CaBundle":}"#.len() <= MAX_RECORD_BYTES)
-    {
+    let record = Record::CaBundle { pem: pem.clone() };
+    if !serde_json::to_vec(&record).is_ok_and(|json| json.len() <= MAX_RECORD_BYTES) {
         return Err(format!(
             "{key} exceeds {} KiB: keep only the needed CAs",
             MAX_RECORD_BYTES >> 10
@@ -48,7 +47,7 @@ pub fn read_ca_bundle(config_map: &ConfigMap) -> Result<Arc<Record>, String> {
             "{key} is damaged, or has no certificate: store the CAs in PEM format"
         ));
     }
-    Ok(Arc::new(Record::CaBundle(pem)))
+    Ok(Arc::new(record))
 }
 
 pub(crate) struct CaBundles<'a> {
@@ -162,7 +161,7 @@ fn referenced_by(record: &Record) -> Vec<ObjectName> {
         }
         Record::Route(route) => route.backends.as_slice(),
         Record::Policy(policy) => policy.authorizer.as_slice(),
-        Record::Certificate(_) | Record::CaBundle(_) => &[],
+        Record::Certificate(_) | Record::CaBundle { .. } => &[],
     };
     let of_backends = backends.iter().flat_map(|backend| {
         let names = backend.tls.iter().flat_map(|tls| &tls.ca_bundles);

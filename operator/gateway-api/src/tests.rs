@@ -112,7 +112,7 @@ impl Cluster {
     }
 
     fn add_ca(&mut self, name: &str) {
-        self.ca_bundles.insert(key(name), Ok(Arc::new(Record::CaBundle(name.to_owned()))));
+        self.ca_bundles.insert(key(name), Ok(Arc::new(Record::CaBundle { pem: name.to_owned() })));
     }
 
     /// The parent is `shop/edge`, unless `spec` names parents.

@@ -78,8 +78,11 @@ pub enum Record {
     Gateway(GatewayRecord),
     Route(RouteRecord),
     Policy(Box<PolicyRecord>),
-    /// The CA certificates of a ConfigMap, in PEM format.
-    CaBundle(String),
+    /// The CA certificates of a ConfigMap.
+    CaBundle {
+        #[serde(rename = "PEM")]
+        pem: String,
+    },
 }
 
 /// Access rules for the listeners and routes that refer to the record.
@@ -360,7 +363,7 @@ impl Record {
 
     fn has_policies(&self) -> bool {
         match self {
-            Self::Certificate(_) | Self::CaBundle(_) => false,
+            Self::Certificate(_) | Self::CaBundle { .. } => false,
             Self::Gateway(gateway) => gateway.listeners.iter().any(|it| !it.policies.is_empty()),
             Self::Route(route) => {
                 route.has_policies() || route.attachments.iter().any(|it| it.is_closed)
@@ -373,7 +376,7 @@ impl Record {
         use ListenerProtocol::{Passthrough, Tls};
         match self {
             Self::Certificate(_) | Self::Policy(_) => false,
-            Self::CaBundle(_) => true,
+            Self::CaBundle { .. } => true,
             Self::Gateway(gateway) => {
                 gateway.listeners.iter().any(|it| matches!(it.protocol, Tls | Passthrough))
                     || !gateway.client_validations.is_empty()

@@ -51,7 +51,7 @@ impl GatewayRecords {
     pub fn ca_bundle(&self, cluster: &str, name: &ObjectName) -> Option<&str> {
         let key = RecordKey { kind: RecordKind::ConfigMap, name: name.clone() };
         match self.get(cluster, &key)? {
-            Record::CaBundle(pem) => Some(pem),
+            Record::CaBundle { pem } => Some(pem),
             _ => None,
         }
     }

@@ -48,6 +48,7 @@ async fn stores_largest_records_and_lists_only_digests() {
     let mut digests = Vec::new();
     for (kind, record) in [
         ("Secret", certificate(&padding)),
+        ("ConfigMap", json!({"CaBundle": {"PEM": "pem"}})),
         ("Gateway", json!({"Gateway": {"Listeners": [listener]}})),
         ("HTTPRoute", route_with_most_values()),
     ] {
@@ -60,7 +61,7 @@ async fn stores_largest_records_and_lists_only_digests() {
 
     let removal = json!({"Cluster": "east", "Removed": [key("Secret"), key("HTTPRoute")]});
     agent.check(PUT_RECORDS, &removal.to_string(), 200, &[], "true").await;
-    assert_eq!(agent.send(GET_DIGESTS, "").await.json(), json!([digests[1]]));
+    assert_eq!(agent.send(GET_DIGESTS, "").await.json(), json!(digests[1..3]));
     agent.stop().await;
 }
 

@@ -79,7 +79,7 @@ fn check_update(update: &RecordUpdate) -> Result<(), InvalidRecord> {
             check_not_empty("Certificate", &record.certificate)?;
             check_not_empty("PrivateKey", record.private_key.expose())
         }
-        (ConfigMap, Record::CaBundle(pem)) => check_not_empty("CaBundle", pem),
+        (ConfigMap, Record::CaBundle { pem }) => check_not_empty("PEM", pem),
         (Gateway, Record::Gateway(gateway)) => check_gateway(gateway),
         (HttpRoute | GrpcRoute | TcpRoute | TlsRoute, Record::Route(route)) => check_route(route),
         (GatewayAccessPolicy, Record::Policy(policy)) => {

@@ -8,7 +8,7 @@ use lictor_api::{
 use super::*;
 
 fn store_ca(pem: &str) -> Command {
-    store_command(RecordKind::ConfigMap, "ca", Record::CaBundle(pem.to_owned()))
+    store_command(RecordKind::ConfigMap, "ca", Record::CaBundle { pem: pem.to_owned() })
 }
 
 /// Port 443 verifies its clients. Port 8443 has HTTPS and passthrough. Port 80 has a TLS backend.
