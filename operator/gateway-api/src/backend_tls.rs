@@ -110,6 +110,13 @@ impl<'a> TlsPolicies<'a> {
             let users = uses.get(key).into_iter().flatten().filter_map(|name| gateways.get(name));
             let entries =
                 Vec::from_iter(users.filter_map(|gateway| self.status(key, policy, gateway)));
+            // A status belongs to a Gateway, and no Gateway uses a misspelt Service.
+            if entries.is_empty() && !gateways.is_empty() {
+                let problems = targets(policy).filter_map(|it| self.check_target(key, it).err());
+                outputs.problems_without_status.extend(
+                    problems.map(|it| format!("{TLS_POLICY} {}/{} ({})", key.0, key.1, it.message)),
+                );
+            }
             let mut stored = policy.status.iter().flat_map(|status| &status.ancestors);
             if !entries.is_empty() || stored.any(|it| it.controller_name == GATEWAY_CONTROLLER) {
                 outputs.tls_policy_statuses.insert(key.clone(), entries);

@@ -37,6 +37,8 @@ pub struct Outputs {
     pub policy_statuses: ObjectMap<PolicyStatus>,
     /// One entry for each Gateway. Empty lists are as in `route_statuses`.
     pub tls_policy_statuses: ObjectMap<Vec<RouteParentStatus>>,
+    /// Problems that no condition reports, in the format of [`Self::unhealthy_objects`].
+    pub problems_without_status: Vec<String>,
     /// One for each route record, and for each authorization service.
     pub backend_uses: Vec<BackendUse>,
 }
@@ -69,6 +71,7 @@ impl Outputs {
                 Some(format!("{kind} {namespace}/{name} ({})", reason?))
             })
             .chain(routes)
+            .chain(self.problems_without_status.iter().cloned())
     }
 }
 

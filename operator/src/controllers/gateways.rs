@@ -235,6 +235,10 @@ impl<S: Servers> Controller<'_, S> {
             }
         }
         self.writer.write(records).await?;
+        let rejected = self.writer.rejected_records();
+        outputs.problems_without_status.extend(
+            rejected.map(|key| format!("{key} (rejected by the servers: see the operator's log)")),
+        );
         self.backends.clone_from(&backends);
         drop(self.routes.set_gateway_backends(backends));
         self.publish(outputs);

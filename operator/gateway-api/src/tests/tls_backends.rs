@@ -64,6 +64,20 @@ fn policy_of_a_port_wins_and_then_the_older_one() {
 }
 
 #[test]
+fn policy_for_a_missing_service_is_reported_without_a_status() {
+    let mut cluster = cluster();
+    add_policy(&mut cluster, "tls", "", &format!("hostname: a.test, {CA}"));
+    assert!(cluster.translate().problems_without_status.is_empty());
+    "wep".clone_into(
+        &mut cluster.tls_policies.get_mut(&key("tls")).unwrap().spec.target_refs[0].name,
+    );
+    let outputs = cluster.translate();
+    assert!(outputs.tls_policy_statuses.is_empty());
+    let reported = Vec::from_iter(outputs.unhealthy_objects());
+    assert!(reported.iter().any(|it| it.contains("/tls (there is no Service")), "{reported:?}");
+}
+
+#[test]
 fn invalid_policy_never_leads_to_plaintext() {
     for (validation, status) in [
         ("hostname: a.test", "False NoValidCACertificate"),

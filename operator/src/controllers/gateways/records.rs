@@ -39,6 +39,7 @@ struct StoredRecord {
     digest: String,
     /// Saves hashing an unchanged record. `None` until a desired record has this digest.
     record: Option<Arc<Record>>,
+    is_rejected: bool,
 }
 
 #[derive(Serialize)]
@@ -66,8 +67,8 @@ impl<'a, S: Servers> RecordWriter<'a, S> {
             return Ok(());
         }
         let listed = self.servers.gateway_records(self.cluster).await?.into_iter();
-        self.stored =
-            listed.map(|it| (it.key, StoredRecord { digest: it.digest, record: None })).collect();
+        let unhashed = |digest| StoredRecord { digest, record: None, is_rejected: false };
+        self.stored = listed.map(|it| (it.key, unhashed(it.digest))).collect();
         self.read_at = Some(Instant::now());
         Ok(())
     }
@@ -88,6 +89,10 @@ impl<'a, S: Servers> RecordWriter<'a, S> {
             self.former = None;
         }
         Ok(())
+    }
+
+    pub(super) fn rejected_records(&self) -> impl Iterator<Item = &RecordKey> {
+        self.stored.iter().filter(|(_, it)| it.is_rejected).map(|(key, _)| key)
     }
 
     fn diff(&mut self, key: RecordKey, record: Arc<Record>) -> Option<RecordUpdate> {
@@ -128,7 +133,7 @@ impl<'a, S: Servers> RecordWriter<'a, S> {
                 (Err(error), _) => return Err(error),
             }
             for RecordUpdate { key, digest, record } in request.updated {
-                self.stored.insert(key, StoredRecord { digest, record: Some(record) });
+                self.stored.insert(key, StoredRecord { digest, record: Some(record), is_rejected });
             }
             request.removed.iter().for_each(|key| drop(self.stored.remove(key)));
         }

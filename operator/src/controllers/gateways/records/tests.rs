@@ -37,6 +37,10 @@ async fn rejected_record_is_removed_and_the_others_are_stored() {
     servers.state().invalid_routes.insert("b".to_owned());
     write(&mut writer, &[("a", 2), ("b", 2), ("c", 2)]).await;
     assert_eq!(servers.stored_gateway_records("kubernetes"), routes(&[("a", 2), ("c", 2)]));
+    assert_eq!(Vec::from_iter(writer.rejected_records().map(|it| &it.name.name)), ["b"]);
+    servers.state().invalid_routes.clear();
+    write(&mut writer, &[("b", 3)]).await;
+    assert_eq!(writer.rejected_records().count(), 0);
 }
 
 #[tokio::test]

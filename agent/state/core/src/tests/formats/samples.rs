@@ -134,7 +134,33 @@ pub(super) fn all_commands() -> Vec<Command> {
     )));
     push_holder_samples(&mut script);
     push_join_samples(&mut script);
+    push_gateway_tls_sample(&mut script);
     script.commands
+}
+
+/// Stores the records of TLS listeners, TLS backends and access policies.
+fn push_gateway_tls_sample(script: &mut SampleCommandList) {
+    let name = |name: &str| json!({"Namespace": "shop", "Name": name});
+    let update = |kind: &str, record: Value| json!({"Key": {"Kind": kind, "Name": name("tls")}, "Digest": "1", "Record": record});
+    let tls = json!({"ServerName": "web.test", "CaBundles": ["tls"], "IncludesSystemCas": true,
+        "DnsNames": ["a.test"], "Uris": ["spiffe://a.test/web"]});
+    let backend = json!({"Service": name("web"), "Port": 443, "Protocol": "http", "Tls": tls});
+    let gateway = json!({
+        "Listeners": [
+            {"Name": "a", "Port": 443, "Protocol": "TLS", "Policies": [name("tls")]},
+            {"Name": "b", "Port": 8443, "Protocol": "PASSTHROUGH"},
+        ],
+        "ClientValidations": [{"Ports": [443], "CaBundles": [name("tls")], "IsOptional": true}],
+        "BackendCertificate": name("tls"),
+    });
+    let updated = [
+        update("ConfigMap", json!({"CaBundle": {"PEM": "the CA"}})),
+        update("GatewayAccessPolicy", json!({"Policy": {"Authorizer": backend}})),
+        update("Gateway", json!({"Gateway": gateway})),
+        update("TLSRoute", json!({"Route": {"Backends": [backend]}})),
+    ];
+    let changes = json!({"Cluster": "east", "Updated": updated});
+    script.commands.push(Command::GatewayRecords(from_json(changes)));
 }
 
 fn push_join_samples(script: &mut SampleCommandList) {
