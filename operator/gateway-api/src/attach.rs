@@ -1,5 +1,6 @@
 //! Attaches routes to the listeners of Gateways and to the ports of Services.
 
+mod host_owners;
 mod limits;
 mod parent;
 mod ports;
@@ -17,6 +18,7 @@ use lictor_api::types::gateway_api::{
 use lictor_operator_base::contract::GATEWAY_CONTROLLER;
 
 use self::{
+    host_owners::HostOwners,
     parent::{Parent, bind},
     service::ServiceAttacher,
 };
@@ -57,6 +59,7 @@ pub(super) fn attach_routes<'a>(
         protector.protect_gateway(gateway);
         gateway.limit_record();
     }
+    let host_owners = Vec::from_iter(gateways.iter().map(HostOwners::new));
     let (mut attacher, mut tls_uses) = (ServiceAttacher::new(inputs, &routes), PolicyUses::new());
     for route in routes {
         let mut parents = find_parents(route, inputs, &positions, gateways);
@@ -88,11 +91,15 @@ pub(super) fn attach_routes<'a>(
             attacher.admit(route, &mut record, &mut services);
             limits::admit(&mut record, &mut parents, gateways);
         }
-        for ((gateway, listener), hostnames) in bindings(&parents) {
-            gateways[gateway].listeners[listener].attach(route, &hostnames);
+        let bound = bindings(&parents);
+        for (&(gateway, listener), hostnames) in &bound {
+            gateways[gateway].listeners[listener].attach(route, hostnames);
         }
-        let statuses =
-            parents.iter().map(|it| it.status(route, &gateways[it.gateway], unresolved.as_ref()));
+        let statuses = parents.iter().map(|parent| {
+            let gateway = &gateways[parent.gateway];
+            let lost_host = host_owners[parent.gateway].find_loss(gateway, parent, &bound);
+            parent.status(route, gateway, unresolved.as_ref(), lost_host.as_ref())
+        });
         let of_sidecars = unresolved.as_ref().or(of_sidecars.as_ref());
         let of_services = services.iter().map(|it| attacher.status(route, it, of_sidecars));
         outputs.route_statuses.insert(route.key.clone(), statuses.chain(of_services).collect());

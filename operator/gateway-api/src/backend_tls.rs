@@ -53,7 +53,7 @@ impl<'a> TlsPolicies<'a> {
         let mut objects = Vec::from_iter(inputs.tls_policies);
         objects.sort_by_key(|(_, policy)| policy.created());
         for (key, policy) in objects {
-            for target in targets(policy) {
+            for target in targets(&policy.spec) {
                 let own = by_service
                     .entry(key.0.as_str())
                     .or_default()
@@ -112,7 +112,8 @@ impl<'a> TlsPolicies<'a> {
                 Vec::from_iter(users.filter_map(|gateway| self.status(key, policy, gateway)));
             // A status belongs to a Gateway, and no Gateway uses a misspelt Service.
             if entries.is_empty() && !gateways.is_empty() {
-                let problems = targets(policy).filter_map(|it| self.check_target(key, it).err());
+                let problems =
+                    targets(&policy.spec).filter_map(|it| self.check_target(key, it).err());
                 outputs.problems_without_status.extend(
                     problems.map(|it| format!("{TLS_POLICY} {}/{} ({})", key.0, key.1, it.message)),
                 );
@@ -135,7 +136,8 @@ impl<'a> TlsPolicies<'a> {
         (namespace, name): &(String, String),
     ) -> Option<RouteParentStatus> {
         let Resolved { settings, unresolved } = self.policies.get(key)?;
-        let of_targets = targets(policy).try_for_each(|target| self.check_target(key, target));
+        let of_targets =
+            targets(&policy.spec).try_for_each(|target| self.check_target(key, target));
         let rejection = of_targets.as_ref().err().or(settings.as_ref().err());
         let mut conditions = Conditions::new(policy.metadata.generation);
         conditions.report(ACCEPTED, rejection, "the gateway uses TLS for the policy's targets");
@@ -178,9 +180,23 @@ impl<'a> TlsPolicies<'a> {
     }
 }
 
-fn targets(policy: &BackendTlsPolicy) -> impl Iterator<Item = &PolicyTarget> {
-    let all = policy.spec.target_refs.iter().chain(&policy.spec.target_ref);
-    all.filter(|it| matches!(it.group.as_str(), "" | "core") && it.kind == "Service")
+/// Includes the targets with a misspelt group or kind, so that their Services get no plaintext.
+/// The kinds of other APIs are left to their controllers.
+fn targets(spec: &TlsPolicySpec) -> impl Iterator<Item = &PolicyTarget> {
+    spec.target_refs.iter().chain(&spec.target_ref).filter(|it| {
+        !it.group.contains('.') || it.group == GROUP || it.kind.eq_ignore_ascii_case("Service")
+    })
+}
+
+fn check_kind(target: &PolicyTarget) -> Result<(), Problem> {
+    if matches!(target.group.as_str(), "" | "core") && target.kind == "Service" {
+        return Ok(());
+    }
+    let (name, kind, group) = (quote(&target.name), quote(&target.kind), quote(&target.group));
+    Err(Problem::unsupported(format!(
+        "the target {name} has the kind {kind} in the group {group}: use the kind Service and the \
+         group \"\""
+    )))
 }
 
 fn has_port(service: &BackendService, name: &str) -> bool {
@@ -213,6 +229,7 @@ fn resolve(
 fn convert(spec: &TlsPolicySpec) -> Result<BackendTls, Problem> {
     let validation = &spec.validation;
     check_fields("spec", &spec.unknown)?;
+    targets(spec).try_for_each(check_kind)?;
     check_fields("options", &spec.options)?;
     check_fields("validation", &validation.unknown)?;
     if validation.hostname.is_empty() || validation.hostname.starts_with('*') {

@@ -6,6 +6,8 @@ use crate::{objects::Condition, problem::Problem};
 
 pub(super) const ACCEPTED: &str = "Accepted";
 pub(super) const CONFLICTED: &str = "Conflicted";
+/// Names a hostname of a route whose requests go to another listener.
+pub(super) const HOST_TAKEN: &str = "lictor.dev/HostnameTaken";
 /// Names the callers of a Service that bypass its route.
 pub(super) const IGNORED_BY_CALLERS: &str = "lictor.dev/IgnoredByCallers";
 /// Warns about a valid CORS filter that allows credentials from every origin.

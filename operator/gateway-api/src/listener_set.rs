@@ -46,7 +46,7 @@ pub(super) fn sets_by_gateway(inputs: Inputs<'_>) -> BTreeMap<(&str, &str), Vec<
 }
 
 /// Corrects the sets that are still accepted although their Gateway is gone. Their statuses name no
-/// controller, so all other statuses stay as they are.
+/// controller, so all other sets are reported without a status.
 pub(super) fn add_orphan_statuses(inputs: Inputs<'_>, outputs: &mut Outputs) {
     for ((namespace, name), sets) in sets_by_gateway(inputs) {
         if inputs.gateways.contains_key(&(namespace.to_owned(), name.to_owned())) {
@@ -62,6 +62,9 @@ pub(super) fn add_orphan_statuses(inputs: Inputs<'_>, outputs: &mut Outputs) {
                 outputs
                     .listener_set_statuses
                     .insert(key.clone(), rejected_status(set.metadata.generation, &problem));
+            } else {
+                let text = format!("{LISTENER_SET} {}/{} ({})", key.0, key.1, problem.message);
+                outputs.problems_without_status.push(text);
             }
         }
     }

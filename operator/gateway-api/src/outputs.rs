@@ -9,7 +9,9 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use lictor_api::types::gateway_api::{ObjectName, Record, RecordKey};
 
 use crate::{
-    conditions::{IGNORED_BY_CALLERS, NO_WEIGHTED_BACKEND, PARTIALLY_INVALID, UNSUPPORTED_FIELD},
+    conditions::{
+        HOST_TAKEN, IGNORED_BY_CALLERS, NO_WEIGHTED_BACKEND, PARTIALLY_INVALID, UNSUPPORTED_FIELD,
+    },
     inputs::ObjectMap,
     objects::{
         Condition, GatewayClassStatus, GatewayStatus, LISTENER_SET, ListenerSetStatus,
@@ -77,7 +79,8 @@ impl Outputs {
 
 /// Returns the reason of the first condition that reports a problem.
 fn first_problem<'a>(conditions: impl IntoIterator<Item = &'a Condition>) -> Option<&'a str> {
-    let warnings = [PARTIALLY_INVALID, UNSUPPORTED_FIELD, IGNORED_BY_CALLERS, NO_WEIGHTED_BACKEND];
+    let warnings =
+        [PARTIALLY_INVALID, UNSUPPORTED_FIELD, IGNORED_BY_CALLERS, NO_WEIGHTED_BACKEND, HOST_TAKEN];
     let is_problem =
         |it: &&Condition| it.status == "False" || warnings.contains(&it.r#type.as_str());
     conditions.into_iter().find(is_problem).map(|it| it.reason.as_str())

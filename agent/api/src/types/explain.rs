@@ -70,6 +70,9 @@ pub struct ExplainedRoute {
     /// If not 0, the calling sidecar responds with a redirect, and the route has no splits.
     #[serde(skip_serializing_if = "crate::types::is_default")]
     pub redirect_status: u32,
+    /// The backends that get copies, each with its share of the route's requests.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mirrors: Vec<ExplainedSplit>,
 }
 
 /// One weighted destination of a route.

@@ -90,6 +90,9 @@ pub struct GatewayBackend {
     pub is_hidden_from_clients: bool,
     /// Whether it is a Kubernetes Service without mesh pods. No mTLS or intention applies to it.
     pub is_outside_mesh: bool,
+    /// The Service ports to which the gateway sends TLS, although their sidecars expect HTTP.
+    #[serde(rename = "TLSToHTTPPorts", skip_serializing_if = "Vec::is_empty")]
+    pub tls_to_http_ports: Vec<u16>,
 }
 
 /// One port of a gateway.
@@ -185,6 +188,9 @@ pub struct GatewayExplanation {
     /// The ports of the backend's pods that routes use besides the default port. The discovery chain
     /// does not apply to them.
     pub other_ports: Vec<u16>,
+    /// See [`GatewayBackend::tls_to_http_ports`].
+    #[serde(rename = "TLSToHTTPPorts", skip_serializing_if = "Vec::is_empty")]
+    pub tls_to_http_ports: Vec<u16>,
     /// See [`GatewaySummary::are_routes_hidden`].
     pub are_routes_hidden: bool,
     /// The routes that forward to the backend. If none does, the routes that name it or that take

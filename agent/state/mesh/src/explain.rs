@@ -4,6 +4,7 @@
 
 mod attached;
 mod authorizers;
+mod backend_ports;
 mod caller_mode;
 mod conditions;
 mod decision;
@@ -207,6 +208,9 @@ fn explain_gateway_routes(
             view.refused_targets(query.destination),
         )?
     };
+    if stage.uses_only_tcp_ports {
+        backend_ports::authorize_connections(state, query, &mut explanation);
+    }
     if let Some(ready) = stage.ready_endpoints {
         count_identity_only_pods(state, &mut explanation, query.destination, ready);
     }
@@ -366,7 +370,7 @@ impl<'a> RouteExplainer<'a> {
             max_retries: retry.max_retries,
             retry_on: retry_conditions(&retry),
             splits,
-            redirect_status: 0,
+            ..ExplainedRoute::default()
         })
     }
 

@@ -7,8 +7,8 @@ use lictor_validation::quote;
 
 use crate::{
     conditions::{
-        ACCEPTED, Conditions, INSECURE_CORS, NO_WEIGHTED_BACKEND, PARTIALLY_INVALID, RESOLVED_REFS,
-        UNSUPPORTED_FIELD,
+        ACCEPTED, Conditions, HOST_TAKEN, INSECURE_CORS, NO_WEIGHTED_BACKEND, PARTIALLY_INVALID,
+        RESOLVED_REFS, UNSUPPORTED_FIELD,
     },
     gateway::ManagedGateway,
     hostnames::intersect,
@@ -137,9 +137,12 @@ impl Parent<'_> {
         route: &Route,
         gateway: &ManagedGateway<'_>,
         unresolved: Option<&Problem>,
+        lost_host: Option<&Problem>,
     ) -> RouteParentStatus {
         let acceptance = self.bindings.as_ref().map(|_| self.describe_acceptance(route, gateway));
-        let conditions = route_conditions(route, acceptance, unresolved, route.skipped.as_ref());
+        let mut conditions =
+            route_conditions(route, acceptance, unresolved, route.skipped.as_ref());
+        conditions.warn(HOST_TAKEN, lost_host);
         parent_status(self.reference, conditions)
     }
 

@@ -103,3 +103,33 @@ fn route_attaches_only_to_the_listeners_of_its_parent() {
         assert_eq!(Vec::from_iter(attachments.iter().map(|it| &it.listener)), [listener]);
     }
 }
+
+#[test]
+fn route_reports_the_host_that_a_set_takes() {
+    let mut cluster = cluster("namespaces: {from: All}");
+    add_set(&mut cluster, "set", "port: 80, protocol: HTTP, hostname: '*.a.test'");
+    let both = "parentRefs: [{name: edge}, {kind: ListenerSet, name: set}],";
+    for (parents, host, is_lost) in
+        [("", "www.a.test", true), ("", "www.b.test", false), (both, "www.a.test", false)]
+    {
+        cluster.add_web_route(
+            RecordKind::HttpRoute,
+            "web",
+            &format!("{parents} hostnames: [{host}]"),
+        );
+        let is_reported = cluster
+            .translate()
+            .unhealthy_objects()
+            .any(|it| it.contains("web (MoreSpecificListener)"));
+        assert_eq!(is_reported, is_lost, "{parents} {host}");
+    }
+}
+
+#[test]
+fn set_of_a_missing_gateway_is_reported() {
+    let mut cluster = cluster("namespaces: {from: All}");
+    let set = cluster.object("set", &format!("parentRef: {{name: edg}}, listeners: [{HTTP}]"));
+    cluster.listener_sets.insert(key("set"), set);
+    let problems = cluster.translate().problems_without_status;
+    assert!(problems.iter().any(|it| it.contains("set (the Gateway \"edg\"")), "{problems:?}");
+}

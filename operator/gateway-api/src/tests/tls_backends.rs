@@ -104,6 +104,26 @@ fn invalid_policy_never_leads_to_plaintext() {
 }
 
 #[test]
+fn misspelt_kind_or_group_never_leads_to_plaintext() {
+    for (group, kind, expected) in [
+        ("", "service", "500"),
+        ("v1", "Service", "500"),
+        ("gateway.networking.k8s.io", "Service", "500"),
+        ("multicluster.x-k8s.io", "ServiceImport", "plaintext"),
+    ] {
+        let mut cluster = cluster();
+        add_policy(&mut cluster, "tls", "", &format!("hostname: a.test, {CA}"));
+        let target = &mut cluster.tls_policies.get_mut(&key("tls")).unwrap().spec.target_refs[0];
+        (target.group, target.kind) = (group.to_owned(), kind.to_owned());
+        let outputs = cluster.translate();
+        assert_eq!(transports(&outputs), [expected; 2], "{group} {kind}");
+        if expected == "500" {
+            assert_condition(conditions(&outputs, "tls"), "Accepted", "False Invalid");
+        }
+    }
+}
+
+#[test]
 fn old_servers_get_no_route_to_a_tls_port() {
     let mut cluster = Cluster { has_old_servers: true, ..cluster() };
     add_policy(&mut cluster, "tls", "sectionName: a", &format!("hostname: a.test, {CA}"));

@@ -75,6 +75,12 @@ pub(crate) fn reaches_nginx(cluster: &Cluster) {
     );
     expect_both(cluster, |name| format!("{name} nginx.test 200"));
     wait_for_acceptance(cluster, "True");
+    eventually("top lists the copies", 30, || {
+        expect(cluster, "/outside", "outside nginx.test 200");
+        let table = cluster.lictor(&["top", "-once"])?;
+        let is_copy = |row: &str| row.contains("inside") && row.contains("/1/mirror");
+        if table.lines().any(is_copy) { Ok(()) } else { Err(table) }
+    });
 }
 
 pub(crate) fn passes_tls_through(cluster: &Cluster) {

@@ -30,7 +30,9 @@ items:
     spec:
       parentRefs: [{name: kiosk}]
       rules:
-        - {matches: [{path: {value: /outside}}], backendRefs: [{name: outside, port: 443}]}
+        - matches: [{path: {value: /outside}}]
+          filters: [{type: RequestMirror, requestMirror: {backendRef: {name: inside, port: 443}}}]
+          backendRefs: [{name: outside, port: 443}]
         - {matches: [{path: {value: /inside}}], backendRefs: [{name: inside, port: 443}]}
   - apiVersion: gateway.networking.k8s.io/v1
     kind: ListenerSet

@@ -50,6 +50,23 @@ pub(crate) fn start_command(kind: ServiceKind, name: &str) -> String {
     format!("lictor connect proxy -gateway {flag} -register -service {}", shell_quote(name))
 }
 
+/// `port` is a port of the backend's Kubernetes Service.
+pub(crate) fn tls_to_http_finding(
+    verdict: Verdict,
+    gateway: &str,
+    backend: &str,
+    port: u16,
+) -> Finding {
+    let text =
+        format!("{gateway} sends TLS to port {port} of {backend}, whose sidecar expects HTTP");
+    Finding::new(
+        verdict,
+        GATEWAY,
+        text,
+        "set appProtocol: https or tls on that port of the Service",
+    )
+}
+
 /// An unhealthy condition is a warning, because the other routes keep working.
 pub(crate) fn status_finding(problem: &StatusProblem) -> Finding {
     let StatusProblem { kind, name, condition, .. } = problem;

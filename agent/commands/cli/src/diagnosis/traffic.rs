@@ -170,6 +170,7 @@ fn describe_reason(row: &TrafficRow, reason: &str) -> String {
         Some(Class::ConnectFailed | Class::DialFailed) if row.is_outside_mesh => {
             "the endpoint is unreachable"
         }
+        Some(Class::HandshakeFailed) if row.is_outside_mesh => "TLS failed",
         Some(Class::ConnectFailed) if !row.gateway.is_empty() => {
             "a gateway is unreachable or refuses the connection"
         }

@@ -11,7 +11,10 @@ use lictor_api::{
 
 use crate::diagnosis::{
     FetchError, Finding, Verdict, fetch,
-    gateway::{GATEWAY, gateway_label, missing_pods_advice, start_command, status_finding},
+    gateway::{
+        GATEWAY, gateway_label, missing_pods_advice, start_command, status_finding,
+        tls_to_http_finding,
+    },
     owners::NameOwners,
     shell_quote,
     traffic::Evidence,
@@ -60,6 +63,15 @@ pub(super) fn findings(
         gateway.backends.iter().filter_map(move |backend| denial_finding(gateway, backend, owners))
     });
     findings.extend(limit(denials, "backends deny their gateway"));
+    let backends =
+        gateways.iter().flat_map(|it| it.backends.iter().map(move |backend| (it, backend)));
+    let ports = backends.flat_map(|(gateway, backend)| {
+        let finding = |port: &u16| {
+            tls_to_http_finding(Verdict::Warning, &gateway.name, &backend.service, *port)
+        };
+        backend.tls_to_http_ports.iter().map(finding)
+    });
+    findings.extend(limit(ports, "HTTP ports get TLS"));
     if let Some(gateway) = gateways.iter().find(|gateway| gateway.are_routes_hidden) {
         let text = format!("the routes of {} are not checked", gateway.name);
         findings.push(Finding::new(
@@ -198,6 +210,13 @@ mod tests {
     fn running_gateway_without_routes_is_a_warning() {
         let found = check(json!({"Gateways": [{"Name": "edge", "HasNoRoutes": true}]}));
         assert!(found[0].text.contains("edge has no route"), "{found:?}");
+    }
+
+    #[test]
+    fn tls_to_an_http_port_is_a_warning() {
+        let backends = json!([{"Service": "db", "TLSToHTTPPorts": [443]}]);
+        let found = check(json!({"Gateways": [{"Name": "edge", "Backends": backends}]}));
+        assert!(found[0].mend.contains("appProtocol"), "{found:?}");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use lictor_api::types::{
     route_memory::OpenRouteLimit,
 };
 
-use crate::diagnosis::{Finding, Verdict, gateway::describe_command};
+use crate::diagnosis::{Finding, Verdict, gateway::describe_command, shell_quote};
 
 /// Names the Service port and its route objects. Also reports a request that matches no rule.
 pub(super) fn parent_findings(explanation: &RouteExplanation) -> Vec<Finding> {
@@ -48,6 +48,23 @@ pub(super) fn invalid_backend_finding(
     );
     let mend = format!("its status names the cause: {}", read_command(explanation));
     Finding::new(on_failure, "target", text, mend)
+}
+
+/// A failing mirror is only a warning, because the original requests are not affected.
+pub(super) fn mirror_finding(source: &str, mirror: &ExplainedSplit) -> Finding {
+    let text = format!("copies of {} % go to {}", mirror.percent, mirror.backend);
+    let target = mirror.active();
+    let (cause, mend) = if target.is_none_or(|it| it.healthy == Some(0)) {
+        ("it has no ready pod", "start one, or remove the mirror".to_owned())
+    } else if let Some(target) = target
+        && mirror.decision.as_ref().is_some_and(|it| !it.allowed)
+    {
+        let names = [source, &target.service].map(shell_quote).join(" ");
+        ("intentions deny them", format!("lictor explain {names} shows the fix"))
+    } else {
+        return Finding::ok("mirror", text);
+    };
+    Finding::new(Verdict::Warning, "mirror", format!("{text}, but {cause}"), mend)
 }
 
 fn read_command(explanation: &RouteExplanation) -> String {

@@ -19,7 +19,7 @@ use crate::diagnosis::{
     FetchError, Finding, Verdict,
     gateway::{
         GATEWAY, describe_command, entry_kind, gateway_label, missing_pods_advice, read_command,
-        start_command, status_finding,
+        start_command, status_finding, tls_to_http_finding,
     },
     shell_quote,
 };
@@ -105,7 +105,9 @@ fn listener_findings(facts: &ExplainFacts, gateway: &GatewayExplanation) -> Vec<
         return broken(text, mend.to_owned());
     }
     if gateway.routes.is_empty() {
-        let text = format!("no listener of {source} has a route to {destination}");
+        // The operator omits the routes, listeners and backends that have a problem.
+        let state = if gateway.kubernetes_gateway.is_some() { "working " } else { "" };
+        let text = format!("no listener of {source} has a {state}route to {destination}");
         return broken(text, expose_advice(facts, gateway));
     }
     let mut findings = Vec::new();
@@ -137,6 +139,14 @@ fn listener_findings(facts: &ExplainFacts, gateway: &GatewayExplanation) -> Vec<
         let text = format!("{source} forwards the request as {}", gateway.forwarded_path);
         findings.push(Finding::ok("rewrite", text));
     }
+    let sends_tls = |route: &GatewayRoute| {
+        route.listener.passes_tls_through
+            || route.splits.iter().all(|split| !split.tls_server_name.is_empty())
+    };
+    let verdict =
+        if gateway.routes.iter().all(sends_tls) { Verdict::Broken } else { Verdict::Warning };
+    let ports = gateway.tls_to_http_ports.iter();
+    findings.extend(ports.map(|port| tls_to_http_finding(verdict, source, destination, *port)));
     for port in &gateway.other_ports {
         let text = format!(
             "a route leads to port {port} of {destination}, but the next steps describe only its \
@@ -173,8 +183,8 @@ fn expose_advice(facts: &ExplainFacts, gateway: &GatewayExplanation) -> String {
     let (source, destination) = (&facts.source.name, &facts.destination.name);
     if let Some(object) = &gateway.kubernetes_gateway {
         return format!(
-            "to expose it, attach a route such as an HTTPRoute with its Service in \
-             backendRefs; if one exists, check its status and {}; this command names a Service \
+            "if a route has its Service in backendRefs, check the route's status and {}; \
+             otherwise attach one, such as an HTTPRoute; this command names a Service \
              with mesh pods by their service, and any other Service as NAME.NAMESPACE.svc",
             describe_command("gateway", object)
         );
@@ -215,12 +225,20 @@ fn route_finding(
         shell_quote(destination)
     );
     let (text, mend) = match route.refusal.as_str() {
+        NO_ROUTE_REASON if gateway.kubernetes_gateway.is_some() && route.hosts.is_empty() => (
+            "no HTTP listener has the host, so the request gets 404 or 421, or goes to a TLS \
+             listener"
+                .to_owned(),
+            format!("if a route has this host, check its status; otherwise {see_routes}"),
+        ),
         NO_ROUTE_REASON => {
             let missing = if route.hosts.is_empty() { "host" } else { "route" };
             let text = format!(
                 "no {missing} matches the request, so it gets 404 (x-lictor-reason: no_route)"
             );
-            (text, see_routes)
+            let status = "if a route should match, check its status; otherwise ";
+            let status = if gateway.kubernetes_gateway.is_some() { status } else { "" };
+            (text, format!("{status}{see_routes}"))
         }
         _ if route.redirect_status > 0 => (
             format!("requests get a redirect with status {}", route.redirect_status),
@@ -229,6 +247,14 @@ fn route_finding(
         INVALID_ROUTE_REASON if !route.listener.is_http => (
             "the route or its access policy is not usable, so connections are reset".to_owned(),
             format!("correct the route: {read}"),
+        ),
+        INVALID_ROUTE_REASON if route.splits.iter().any(|split| split.percent > 0.0) => (
+            "an access rule is not valid, so requests get 500 (x-lictor-reason: invalid_route)"
+                .to_owned(),
+            match gateway.kubernetes_gateway {
+                Some(_) => format!("see kubectl get gatewayaccesspolicies -A, and {read}"),
+                None => format!("correct the rule in the gateway's entry or in the route: {read}"),
+            },
         ),
         INVALID_ROUTE_REASON => (
             "the route has no usable backend, so requests get 500 (x-lictor-reason: invalid_route)"

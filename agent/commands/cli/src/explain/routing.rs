@@ -12,7 +12,7 @@ use lictor_api::{
 };
 
 use super::{
-    attached_routes::{invalid_backend_finding, parent_findings},
+    attached_routes::{invalid_backend_finding, mirror_finding, parent_findings},
     facts::{ConnectionFailure, ExplainFacts},
     failover,
 };
@@ -157,6 +157,7 @@ pub(super) fn route_findings(facts: &ExplainFacts) -> Vec<Finding> {
             0 => target_finding(facts, split, is_routed, on_failure),
             _ => invalid_backend_finding(explanation, split, on_failure),
         }));
+        findings.extend(route.mirrors.iter().map(|it| mirror_finding(&facts.source.name, it)));
         findings.extend(is_routed.then(|| timeout_finding(facts, route)));
         findings.extend(is_routed.then(|| retry_finding(route)));
     }

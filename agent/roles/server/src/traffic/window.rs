@@ -86,12 +86,17 @@ impl Labels {
             is_inbound, is_http, peer, peer_datacenter, upstream, subset, route, ..
         } = series;
         let names = [peer, peer_datacenter, upstream, subset, route].map(mem::take);
-        let [peer, mut peer_datacenter, upstream, subset, route] = names;
+        let [peer, mut peer_datacenter, mut upstream, subset, route] = names;
+        // The route of an API gateway is `ENTRY/RULE`, and that of a copy is `ENTRY/RULE/mirror`.
+        let rule = route.strip_suffix("/mirror").filter(|rule| rule.contains('/'));
+        if rule.is_some() {
+            // No application has dialed the mirror.
+            upstream.clear();
+        }
         peer_datacenter.make_ascii_lowercase();
         let names = [&*peer_datacenter, &*upstream, &*subset, &*gateway];
-        // The route of an API gateway is `ENTRY/RULE`.
-        let is_valid =
-            route.splitn(2, '/').chain(names).all(|name| name.is_empty() || is_service_name(name));
+        let parts = rule.unwrap_or(&route).splitn(2, '/');
+        let is_valid = parts.chain(names).all(|name| name.is_empty() || is_service_name(name));
         let overflow = Self { is_inbound: *is_inbound, is_http: *is_http, ..Self::default() };
         match (is_valid && has_peer, is_inbound) {
             (false, _) => overflow,

@@ -30,7 +30,7 @@ use lictor_rules::{
 pub(crate) use self::backend::resolve_targets;
 use super::{
     RouteExplainer, RouteQuery, apply_gateway_settings, describe_conditions,
-    header_changes::change_headers, hide_added_headers, percent,
+    gateway_view::mirror_percents, header_changes::change_headers, hide_added_headers, percent,
 };
 use crate::{
     attached_routes::{PortRoutes, backend_port, redirect_status, routes_by_port},
@@ -195,6 +195,12 @@ fn explain_route(
     }
     if explained.splits.is_empty() {
         explained.splits.push(invalid());
+    }
+    for (mirror, percent) in mirror_percents(&route.splits).filter(|it| it.1 > 0.0) {
+        let Some(backend) = backends.get(&mirror.backend) else { continue };
+        explainer.targets_left = explainer.targets_left.saturating_sub(1);
+        let described = explain_backend(explainer, parent, backend, None);
+        explained.mirrors.push(ExplainedSplit { percent, ..described });
     }
     Ok(explained)
 }

@@ -14,7 +14,9 @@ use lictor_api::{
 use lictor_core::acl::Resource;
 
 use super::{
-    Resolution, RouteQuery, explain_chain,
+    Resolution, RouteQuery,
+    backend_ports::{BackendPorts, authorize_connections},
+    explain_chain,
     gateway_view::{
         GatewayView, describe_listener, readable_routes, status_problems, tcp_routes, virtual_hosts,
     },
@@ -169,7 +171,8 @@ impl Reporter<'_> {
             let is_http = is_forwarded || is_hidden;
             let is_outside_mesh = routes.is_outside_mesh(&service);
             let is_checked = !is_outside_mesh && !self.is_expired();
-            let denial = if is_checked { self.denial(view, &service, is_http) } else { None };
+            let ports = is_checked.then(|| BackendPorts::find(view.state, routes, &service));
+            let denial = ports.as_ref().and_then(|it| self.denial(view, &service, is_http, it));
             let (denied_target, is_denied_by_default) = denial.unwrap_or_default();
             backends.push(GatewayBackend {
                 is_from_wildcard: is_from_wildcard(service.as_str()),
@@ -178,6 +181,7 @@ impl Reporter<'_> {
                 is_denied_by_default,
                 is_hidden_from_clients: is_hidden && !is_forwarded,
                 is_outside_mesh,
+                tls_to_http_ports: ports.unwrap_or_default().tls_to_http,
             });
         }
         backends
@@ -189,6 +193,7 @@ impl Reporter<'_> {
         view: GatewayView<'_>,
         service: &str,
         is_http: bool,
+        ports: &BackendPorts,
     ) -> Option<(String, bool)> {
         let Inspection { state, datacenter, remote, viewer, .. } = self.inspection;
         let query = RouteQuery {
@@ -202,9 +207,12 @@ impl Reporter<'_> {
             default_policies: self.default_policies,
             viewer,
         };
-        let chain =
+        let mut chain =
             explain_chain(state, query, view.protocol_override(service, is_http), <_>::default())
                 .ok()?;
+        if ports.has_tcp {
+            authorize_connections(state, query, &mut chain);
+        }
         let routes = chain.routes.iter().filter(|route| route.shadowed_by.is_empty());
         routes.flat_map(|route| &route.splits).filter(|it| it.percent > 0.0).find_map(|split| {
             let denial = split.decision.as_ref().filter(|decision| !decision.allowed)?;

@@ -14,6 +14,7 @@ use lictor_rules::{
 };
 
 use super::{
+    backend_ports::BackendPorts,
     gateway_view::{
         GatewayView, describe_listener, tcp_routes, unconditional_redirect, virtual_hosts,
     },
@@ -51,6 +52,8 @@ pub(super) struct GatewayStage {
     pub(super) protocol_override: &'static str,
     /// The ready endpoints of the Kubernetes Services behind the backend, if it has any.
     pub(super) ready_endpoints: Option<usize>,
+    /// Whether the backend has an HTTP protocol that applies to none of the gateway's routes.
+    pub(super) uses_only_tcp_ports: bool,
 }
 
 /// A listener, and the virtual host for a request if one matches.
@@ -82,6 +85,9 @@ pub(super) fn explain_gateway(
         stage.explanation.is_outside_mesh |= routes.is_outside_mesh(backend);
         stage.explanation.other_ports = find_other_ports(view.state, &routes, backend);
         stage.ready_endpoints = count_ready_endpoints(view.state, &routes, backend);
+        let ports = BackendPorts::find(view.state, &routes, backend);
+        stage.uses_only_tcp_ports = ports.has_tcp && !ports.has_http;
+        stage.explanation.tls_to_http_ports = ports.tls_to_http;
     }
     if let Some(gateway) = view.pod_gateway() {
         find_route_objects(view.state, &gateway, &mut stage.explanation.routes);

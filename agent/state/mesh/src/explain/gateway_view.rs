@@ -371,18 +371,26 @@ fn describe_splits(routes: &GatewayRoutes, splits: &[v1::GatewaySplit]) -> Vec<G
 }
 
 fn describe_mirrors(routes: &GatewayRoutes, splits: &[v1::GatewaySplit]) -> Vec<GatewaySplit> {
+    let described = mirror_percents(splits).map(|(mirror, percent)| GatewaySplit {
+        percent,
+        ..describe_backend(routes, &mirror.backend, &mirror.service)
+    });
+    described.collect()
+}
+
+/// Returns one mirror for each backend, with the percentage of all requests that it gets.
+pub(super) fn mirror_percents(
+    splits: &[v1::GatewaySplit],
+) -> impl Iterator<Item = (&v1::RequestMirror, f64)> {
     let mut by_backend = BTreeMap::new();
-    for (split, mirror) in
-        splits.iter().flat_map(|it| it.mirrors.iter().map(move |mirror| (it, mirror)))
-    {
-        let describe = || describe_backend(routes, &mirror.backend, &mirror.service);
-        let share = f64::from(mirror.numerator) / f64::from(mirror.denominator.max(1));
-        by_backend.entry(&mirror.backend).or_insert_with(describe).percent +=
-            percent(split, splits) * share;
+    for split in splits {
+        for mirror in &split.mirrors {
+            let share = f64::from(mirror.numerator) / f64::from(mirror.denominator.max(1));
+            by_backend.entry(&mirror.backend).or_insert((mirror, 0.0)).1 +=
+                percent(split, splits) * share;
+        }
     }
-    let rounded =
-        |it: GatewaySplit| GatewaySplit { percent: (it.percent * 100.0).ceil() / 100.0, ..it };
-    by_backend.into_values().map(rounded).collect()
+    by_backend.into_values().map(|(mirror, percent)| (mirror, (percent * 100.0).ceil() / 100.0))
 }
 
 /// Returns the virtual hosts that serve HTTP requests.

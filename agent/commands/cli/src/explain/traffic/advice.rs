@@ -231,13 +231,26 @@ fn envoy_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<
         .then(|| format!("{cause}; then check the logs of {} and its Envoy", row.destination))
 }
 
+fn outside_mesh_advice(row: &TrafficRow, reason: &str) -> Option<String> {
+    let object = parse_service_host(&row.destination).filter(|_| row.is_outside_mesh)?;
+    Some(match Class::parse(reason) {
+        Some(Class::HandshakeFailed) => format!(
+            "compare the pods' certificate with the hostname and the CAs in: kubectl -n {} \
+             describe backendtlspolicy",
+            shell_quote(&object.namespace)
+        ),
+        _ => format!(
+            "check the Service's ports, and the log of its pods: {}",
+            describe_command("service", &object)
+        ),
+    })
+}
+
 fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, cause: FailureCause) -> String {
     let (service, target) = (&row.destination, describe_subset(&row.destination, &row.subset));
-    if let Some(object) = parse_service_host(service).filter(|_| row.is_outside_mesh) {
-        let command = describe_command("service", &object);
-        return format!("check the Service's ports, and the log of its pods: {command}");
-    }
-    let advice = gateway_advice(facts, row, reason).or_else(|| envoy_advice(facts, row, reason));
+    let advice = outside_mesh_advice(row, reason)
+        .or_else(|| gateway_advice(facts, row, reason))
+        .or_else(|| envoy_advice(facts, row, reason));
     if let Some(advice) = advice {
         return advice;
     }

@@ -316,6 +316,18 @@ fn series_beyond_the_limits_count_as_overflow() {
 }
 
 #[test]
+fn copies_count_under_their_mirror() {
+    let mut leader = Leader::default();
+    let (route, upstream) = ("api.shop/1/mirror".to_owned(), "canary.shop.svc".to_owned());
+    leader.report("web", vec![v1::Series { route, upstream, ..successes("canary", 1) }], 0);
+    let row = leader.only_row(0);
+    assert_eq!(
+        [row.destination, row.upstream, row.route],
+        ["canary", "canary", "api.shop/1/mirror"]
+    );
+}
+
+#[test]
 fn invalid_names_and_counts_are_contained() {
     let mut leader = Leader::default();
     let series = v1::Series { route: "/secret?path".to_owned(), ..failures(2, 9, "\u{1b}[31m") };

@@ -362,6 +362,21 @@ fn explanation_follows_the_route_only_for_a_transparent_pod() {
     assert_eq!(explain(&state, "web", "canary").attached, None);
 }
 
+#[test]
+fn explanation_has_the_decision_of_a_mirror() {
+    let mut record = route_record("shop", &object("shop", "a"), &[("a", 1), ("b", 0)]);
+    let backend = record.backends[1].id();
+    let mirror = v1::RequestMirror { backend, numerator: 1, denominator: 10, ..<_>::default() };
+    record.rules[0].actions.0.splits[0].mirrors.push(mirror);
+    let changes =
+        [record_command(route_key("shop", "a"), record), intention_command("web", "canary", Deny)];
+    let mut state = state_with(canary().into_iter().chain(changes));
+    register(&mut state, "n1", caller_in("shop"), CheckStatus::Passing);
+    let [mirror] = explain(&state, "web", "stable").routes.remove(0).mirrors.try_into().unwrap();
+    let is_allowed = mirror.decision.unwrap().allowed;
+    assert_eq!((&*mirror.backend, mirror.percent, is_allowed), ("b.shop.svc:80", 10.0, false));
+}
+
 fn generated_command(kind: u8, [first, second]: [&str; 2], flag: bool) -> Command {
     let namespace = if flag { "shop" } else { "team" };
     let cluster = "east".to_owned();

@@ -87,6 +87,17 @@ fn kubernetes_gateway_is_fixed_with_kubernetes_objects() {
 }
 
 #[test]
+fn invalid_access_policy_is_not_blamed_on_the_backend() {
+    let mut route = route_to("old.shop.svc");
+    route["Refusal"] = "invalid_route".into();
+    let mut facts = kubernetes_facts("old.shop.svc", &[route], 1);
+    facts.has_request = true;
+    let invalid = only_problem(&facts);
+    assert!(invalid.text.contains("an access rule is not valid"), "{invalid:?}");
+    assert!(invalid.mend.contains("gatewayaccesspolicies"), "{invalid:?}");
+}
+
+#[test]
 fn kubernetes_gateway_reaches_identity_only_pods() {
     let mut facts = kubernetes_facts("db", &[route_to("db")], 2);
     let proxy = json!({"Kind": "connect-proxy", "ID": "p", "Service": "db-sidecar-proxy",

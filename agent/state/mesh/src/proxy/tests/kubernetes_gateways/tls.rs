@@ -2,10 +2,19 @@
 
 use lictor_api::{
     mesh::v1::listener_section::Mode,
-    types::gateway_api::{BackendTls, ClientValidation, ListenerProtocol::Passthrough},
+    types::{
+        gateway_api::{BackendTls, ClientValidation, ListenerProtocol::Passthrough},
+        kubernetes::{PORT_PROTOCOLS_KEY, PortProtocols},
+    },
 };
 
 use super::*;
+use crate::{
+    explain::gateway_report::{Selection, report_gateways},
+    fixtures::{entry, inspect, store},
+    intention::DefaultPolicies,
+    proxy::tests::kubernetes::pod_proxy,
+};
 
 fn store_ca(pem: &str) -> Command {
     store_command(RecordKind::ConfigMap, "ca", Record::CaBundle { pem: pem.to_owned() })
@@ -88,4 +97,43 @@ fn closed_host_does_not_fall_back() {
     let hosts = snapshot(&state, &edge(), None).virtual_hosts;
     let host = hosts.iter().find(|it| it.id == "80/a.test").unwrap();
     assert_eq!(host.routes, [v1::GatewayRoute::default()]);
+}
+
+#[test]
+fn diagnosis_follows_the_protocol_of_the_backends_port() {
+    let mut state = state_with_tls();
+    register(&mut state, "node1-virtual", edge(), CheckStatus::Passing);
+    let service = api_service_route(vec![ready_endpoint(1, "api")]);
+    apply(&mut state, store_route_command("kubernetes", service));
+    store(&mut state, entry("service-defaults", "api", json!({"Protocol": "http"})));
+    let permissions = json!([{"Action": "allow", "HTTP": {"PathPrefix": "/"}}]);
+    let sources = json!({"Sources": [{"Name": "edge", "Permissions": permissions}]});
+    store(&mut state, entry("service-intentions", "api", sources));
+    let query = RouteQuery {
+        source: "edge",
+        destination: "api",
+        request: None,
+        has_host: false,
+        resolution: Resolution::Chain,
+        datacenter: "dc1",
+        remote: None,
+        default_policies: DefaultPolicies::DENY,
+        viewer: None,
+    };
+    for (declared, expected) in
+        [(None, (vec![80], true)), (Some(PortProtocol::Tcp), (vec![], false))]
+    {
+        let mut proxy = pod_proxy("api", "10.1.0.1");
+        let protocols = PortProtocols(declared.map(|it| (8080, it)).into_iter().collect());
+        proxy.proxy.config.insert(PORT_PROTOCOLS_KEY.to_owned(), protocols.to_value());
+        register(&mut state, "node1-virtual", proxy, CheckStatus::Passing);
+
+        let explained = explain_routes(&state, query).unwrap();
+        let is_allowed = explained.routes[0].splits[0].decision.as_ref().unwrap().allowed;
+        assert_eq!((explained.gateway.unwrap().tls_to_http_ports, is_allowed), expected);
+        let (mut report, _) =
+            report_gateways(inspect(&state, None), DefaultPolicies::DENY, Selection::All);
+        let backend = report.gateways.remove(0).backends.remove(0);
+        assert_eq!((backend.tls_to_http_ports, backend.denied_target.is_empty()), expected);
+    }
 }
