@@ -138,8 +138,7 @@ global:
     # own namespaces from sidecar injection.
     enabled: false
   dualStack:
-    # Makes the servers listen on IPv6 as well as IPv4. In a dual-stack cluster, each Service gets both kinds of
-    # address. An IPv6-only cluster needs this value.
+    # In a dual-stack cluster, gives each Service both kinds of address, and makes the servers listen on both.
     enabled: false
 
 server:

@@ -67,6 +67,7 @@ fn zone_from_flags(flags: u8) -> Zone {
         datacenter: "dc1".to_owned(),
         server: true,
         wan: false,
+        has_ipv6: true,
         settings: Dns {
             node_ttl: Duration::from_secs(5),
             service_ttl: BTreeMap::new(),

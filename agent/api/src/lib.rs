@@ -15,6 +15,7 @@ pub mod error;
 pub mod failure;
 pub mod go;
 pub mod holder;
+pub mod ip;
 #[cfg(feature = "tls")]
 pub mod join_credential;
 pub mod limits;

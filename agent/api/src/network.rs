@@ -8,6 +8,9 @@ use std::{
 
 use ipnet::IpNet;
 
+/// The length of the prefix `::ffff:0:0`, below which IPv6 has the IPv4 addresses.
+const MAPPED_PREFIX_BITS: u8 = 96;
+
 /// An IPv4 or IPv6 network, such as `10.0.0.0/8`.
 ///
 /// Host bits are preserved: `10.1.2.3/8` is displayed as written and is not equal to `10.0.0.0/8`.
@@ -52,6 +55,14 @@ impl Network {
         (self.0.addr(), self.0.prefix_len())
     }
 
+    /// Returns the network as text. An IPv4 network is followed by its IPv4-mapped form.
+    pub fn spellings(&self) -> impl Iterator<Item = String> + use<> {
+        let (address, bits) = self.parts();
+        let mapped =
+            address.is_ipv4().then(|| format!("::ffff:{address}/{}", bits + MAPPED_PREFIX_BITS));
+        [self.to_string()].into_iter().chain(mapped)
+    }
+
     /// Returns whether `ip` is in one of the [`Network::LOCAL`] networks.
     pub fn is_local(ip: IpAddr) -> bool {
         Self::LOCAL.iter().any(|network| network.contains(ip))
@@ -63,13 +74,29 @@ impl FromStr for Network {
 
     /// Parses `ADDRESS/BITS`. A bare address is a network that contains only that address.
     fn from_str(text: &str) -> Result<Self, InvalidNetwork> {
-        // `IpNet` has its own parser, which accepts different input (for example, it requires a
-        // prefix length). The standard library's parsers define the syntax here.
-        let parse = || match text.split_once('/') {
-            Some((address, prefix)) => IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok(),
-            None => text.parse::<IpAddr>().ok().map(IpNet::from),
+        // `IpNet` has its own parser, which requires a prefix length and rejects brackets.
+        let parse = || {
+            let Some((address, prefix)) = text.split_once('/') else {
+                return crate::ip::parse(text).map(IpNet::from);
+            };
+            let (ip, prefix) = (crate::ip::parse(address)?, prefix.parse::<u8>().ok()?);
+            // `::ffff:10.0.0.0/104` is `10.0.0.0/8`.
+            match (ip, prefix.checked_sub(MAPPED_PREFIX_BITS)) {
+                (IpAddr::V4(_), Some(bits)) if address.contains(':') => IpNet::new(ip, bits),
+                (IpAddr::V4(v4), None) if address.contains(':') => {
+                    IpNet::new(v4.to_ipv6_mapped().into(), prefix)
+                }
+                _ => IpNet::new(ip, prefix),
+            }
+            .ok()
         };
         parse().map(Self).ok_or_else(|| InvalidNetwork(text.to_owned()))
+    }
+}
+
+impl From<Network> for IpNet {
+    fn from(network: Network) -> Self {
+        network.0
     }
 }
 
@@ -110,6 +137,9 @@ mod tests {
         for (text, displayed) in [
             ("10.1.2.3/8", "10.1.2.3/8"),
             ("10.0.0.0/008", "10.0.0.0/8"),
+            ("::ffff:10.0.0.0/104", "10.0.0.0/8"),
+            ("::ffff:10.0.0.0/64", "::ffff:10.0.0.0/64"),
+            ("[fd00::]/8", "fd00::/8"),
             ("192.0.2.1", "192.0.2.1/32"),
             ("2001:DB8:0::1", "2001:db8::1/128"),
         ] {

@@ -3,7 +3,7 @@
 
 mod keys;
 
-use std::{net::IpAddr, slice};
+use std::slice;
 
 use serde_json::Value;
 
@@ -192,7 +192,7 @@ fn check_address(block: &Value) -> Result<(), String> {
         fields.find(|(key, _)| same_key(key, name)).map_or(&Value::Null, |(_, value)| value)
     };
     let (address, port) = (field("Address"), field("Port"));
-    if address.as_str().and_then(|text| text.parse::<IpAddr>().ok()).is_none() {
+    if address.as_str().and_then(crate::ip::parse).is_none() {
         return Err(format!("Address must be an IP address such as 0.0.0.0, not {address}"));
     }
     let number = read_count(port);

@@ -394,7 +394,7 @@ fn parse_options(upstream: &mut Upstream, options: &str) -> Result<(), Reason> {
                 }
                 bind_address_seen = true;
                 upstream.bind_address =
-                    value.parse().map_err(|_| Reason::BindAddress(value.to_owned()))?;
+                    crate::ip::parse(value).ok_or_else(|| Reason::BindAddress(value.to_owned()))?;
             }
             "datacenter" | "dc" => set_datacenter(upstream, value)?,
             "destination_port" | "destination-port" | "destinationPort" | "port" => {

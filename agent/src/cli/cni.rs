@@ -4,7 +4,7 @@
 //! installs the rules that redirect the group's connections to its sidecar. It never contacts an
 //! agent.
 
-use std::{io, net::Ipv4Addr, process::ExitCode, str::FromStr};
+use std::{io, net::IpAddr, process::ExitCode, str::FromStr};
 
 use anyhow::{Context, anyhow, bail};
 use lictor_api::{CONSUL_VERSION, contract::REDIRECTED_PORT};
@@ -97,7 +97,7 @@ fn parse_rules(arguments: &str) -> anyhow::Result<Rules> {
         settings.exclude_inbound_ports,
     )?);
     let dns_ip = Some(settings.consul_dns_ip).filter(|ip| !ip.is_empty());
-    let dns_ip = dns_ip.map(|ip| parse::<Ipv4Addr>("ConsulDNSIP", "an IPv4 address", &ip));
+    let dns_ip = dns_ip.map(|ip| parse::<IpAddr>("ConsulDNSIP", "an IP address", &ip));
     let nonzero = |port: u16| (port > 0).then_some(port);
     Ok(Rules {
         port: nonzero(settings.proxy_outbound_port).unwrap_or(REDIRECTED_PORT),
@@ -168,7 +168,7 @@ mod tests {
             ("ProxyInboundPort", json!(0)),
             ("ExcludeInboundPorts", json!(["70000"])),
             ("ExcludeOutboundCIDRs", json!(["10.0.0.0/40"])),
-            ("ConsulDNSIP", json!("fd00::1")),
+            ("ConsulDNSIP", json!("localhost")),
         ] {
             let error =
                 parse_rules(&cni_arguments(|settings| settings[field] = value)).unwrap_err();

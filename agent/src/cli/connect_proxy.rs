@@ -9,7 +9,7 @@ mod registration;
 mod restart;
 
 use std::{
-    net::{AddrParseError, IpAddr, SocketAddr},
+    net::{AddrParseError, SocketAddr},
     process::ExitCode,
 };
 
@@ -388,7 +388,10 @@ pub(super) fn non_empty_flag(value: &Option<String>) -> Option<&str> {
 
 /// Parses a listen address. COMPAT: `:8443` means all interfaces.
 pub(super) fn listen_address(text: &str) -> Result<SocketAddr, AddrParseError> {
-    parse_with_default_host(text, "0.0.0.0")
+    parse_with_default_host(
+        text,
+        if lictor_config::machine::wildcard().is_ipv6() { "[::]" } else { "0.0.0.0" },
+    )
 }
 
 /// Parses the application's address. COMPAT: `:8080` means `127.0.0.1:8080`.
@@ -422,8 +425,9 @@ fn normalize_upstream(text: &str) -> String {
     let typed = name.rsplit_once('.').filter(|(_, kind)| matches!(*kind, "service" | "query"));
     let (name, kind) = typed.unwrap_or((name, ""));
     let prefix = if kind == "query" { upstream::PREPARED_QUERY } else { "" };
-    if let Some((address, port)) = rest.split_once(':')
-        && let Ok(address) = address.replace("localhost", "127.0.0.1").parse::<IpAddr>()
+    if let Some((address, port)) = rest.rsplit_once(':')
+        && (address.starts_with('[') || !address.contains(':'))
+        && let Some(address) = lictor_api::ip::parse(&address.replace("localhost", "127.0.0.1"))
         && port.parse::<u16>().is_ok()
     {
         return format!("{prefix}{name}:{port}:local_bind_address={address}");
@@ -474,6 +478,7 @@ mod tests {
             ("web:9191", "web:9191"),
             ("web.service:9191", "web:9191"),
             ("web:127.0.0.2:9191", "web:9191:local_bind_address=127.0.0.2"),
+            ("web:[::1]:9191", "web:9191:local_bind_address=::1"),
             ("web.query:localhost:9191", "prepared_query:web:9191"),
             ("web:9191:dc2", "web:9191:datacenter=dc2"),
             ("prepared_query:web.v2:9191", "prepared_query:web.v2:9191"),

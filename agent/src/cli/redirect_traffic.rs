@@ -5,7 +5,7 @@
 use std::{
     fs::File,
     io,
-    net::{Ipv4Addr, SocketAddrV4},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -56,8 +56,8 @@ pub struct RedirectCommand {
     exclude_uid: Vec<u32>,
     /// Redirect all DNS queries to this address; with -consul-dns-port, only queries sent to this
     /// address
-    #[arg(long)]
-    consul_dns_ip: Option<Ipv4Addr>,
+    #[arg(long, value_parser = parse_ip)]
+    consul_dns_ip: Option<IpAddr>,
     /// Redirect DNS queries for 127.0.0.1, or for -consul-dns-ip, to this port
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     consul_dns_port: Option<u16>,
@@ -144,13 +144,17 @@ impl RedirectCommand {
     }
 }
 
+fn parse_ip(text: &str) -> Result<IpAddr, &'static str> {
+    lictor_api::ip::parse(text).ok_or("write an IP address such as 127.0.0.1 or ::1")
+}
+
 /// Returns the DNS server to redirect queries to, or `None` if no redirection is needed.
-pub(super) fn resolver(ip: Option<Ipv4Addr>, port: Option<u16>) -> Option<SocketAddrV4> {
+pub(super) fn resolver(ip: Option<IpAddr>, port: Option<u16>) -> Option<SocketAddr> {
     match (ip, port) {
         // Queries already go to port 53, so that port needs no rule.
         (None, None) | (_, Some(53)) => None,
-        (Some(ip), None) => Some(SocketAddrV4::new(ip, 53)),
-        (ip, Some(port)) => Some(SocketAddrV4::new(ip.unwrap_or(Ipv4Addr::LOCALHOST), port)),
+        (Some(ip), None) => Some(SocketAddr::new(ip, 53)),
+        (ip, Some(port)) => Some(SocketAddr::new(ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), port)),
     }
 }
 

@@ -14,7 +14,7 @@ mod nftables;
 use std::{
     ffi::CStr,
     fs, io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
 };
 
 use lictor_api::{contract::RULES_CHECK_ADDRESS, network::Network};
@@ -54,11 +54,11 @@ pub struct Rules {
     /// The port to which inbound connections to all other ports are redirected. They are refused
     /// while nothing listens on it. With `None`, they are always refused.
     pub plaintext_port: Option<u16>,
-    /// The DNS server to which IPv4 DNS queries are redirected, or `None` to leave DNS unchanged.
+    /// The DNS server to which the DNS queries of its IP family are redirected, or `None` to leave DNS unchanged.
     ///
     /// If its port is 53, all DNS queries are redirected to it. With any other port, only queries
     /// sent to port 53 of the same IP address are redirected.
-    pub resolver: Option<SocketAddrV4>,
+    pub resolver: Option<SocketAddr>,
 }
 
 impl Rules {
@@ -75,9 +75,12 @@ impl Rules {
                  connections would be redirected back to it"
             )));
         }
-        let own = if self.plaintext_port.is_some() { own_addresses()? } else { Vec::new() };
-        let send =
-            |shows_callers| send_netlink_batch(&self.encode(loopbacks(), &own, shows_callers));
+        let own = own_addresses()?;
+        // A CNI plugin can run before loopback is up. Until `::1` exists, IPv6 connections then fail
+        // instead of bypassing the sidecar.
+        let loopbacks =
+            if own.iter().any(IpAddr::is_ipv6) { &LOOPBACK_ADDRESSES } else { loopbacks() };
+        let send = |shows_callers| send_netlink_batch(&self.encode(loopbacks, &own, shows_callers));
         let is_pod = self.plaintext_port.is_some();
         // Only the rules for callers' addresses need the kernel module nft_ct.
         let sent = match send(is_pod) {
@@ -163,10 +166,9 @@ impl Rules {
                 let is_of_protocol = match_meta(MetaKeys::L4Proto, CmpOps::Eq, &[protocol as u8]);
                 let to_resolver = match resolver.port() {
                     DNS_PORT => RuleExpression::new(),
-                    _ => match_network((*resolver.ip()).into(), 32),
+                    _ => match_address(resolver.ip()),
                 };
-                let parts =
-                    [is_of_protocol, match_port(DNS_PORT), to_resolver, dnat(resolver.into())];
+                let parts = [is_of_protocol, match_port(DNS_PORT), to_resolver, dnat(resolver)];
                 batch.add_rule(OUTGOING_CHAIN, &parts);
             }
         }
@@ -200,7 +202,7 @@ impl Rules {
             batch.add_rule(PLAINTEXT_CHAIN, &[match_port(*port), accept_verdict()]);
         }
         for address in own_addresses {
-            let is_there = match_network(*address, if address.is_ipv4() { 32 } else { 128 });
+            let is_there = match_address(*address);
             batch.add_rule(PLAINTEXT_CHAIN, &[is_there, dnat((*address, plaintext_port).into())]);
         }
     }
@@ -214,6 +216,10 @@ impl Rules {
         }
         batch.add_rule(INCOMING_CHAIN, &[reject_with_tcp_reset()]);
     }
+}
+
+fn match_address(address: IpAddr) -> RuleExpression {
+    match_network(address, if address.is_ipv4() { 32 } else { 128 })
 }
 
 /// Returns the loopback addresses. Includes `::1` only if this thread's network namespace has it.

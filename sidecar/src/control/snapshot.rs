@@ -600,7 +600,7 @@ mod tests {
         let texts: Vec<String> = rejected.iter().map(|r| lictor_api::error::chain(r)).collect();
         assert_eq!(texts.len(), 3, "{texts:?}");
         assert!(texts[0].starts_with("the roots cannot be used: root 1 of 1"), "{texts:?}");
-        assert!(texts[1].contains("10.0.0.1:20000 has no usable identity"), "{texts:?}");
+        assert!(texts[1].contains("\"10.0.0.1\" port 20000 has no usable identity"), "{texts:?}");
         assert!(texts[2].contains("port 70000"), "{texts:?}");
     }
 }

@@ -35,14 +35,16 @@ pub(crate) enum InvalidConfigItem {
     VirtualAddress { id: String, address: String },
     #[error("upstream {id:?}: endpoint {host:?} port {port} is not a valid address")]
     Endpoint { id: String, host: String, port: u32 },
-    #[error("upstream {id:?}: endpoint {host}:{port} has no usable identity")]
+    #[error("upstream {id:?}: endpoint {host:?} port {port} has no usable identity")]
     Identity { id: String, host: String, port: u32, source: lictor_api::spiffe::InvalidSpiffeId },
     #[error(
-        "upstream {id:?}: endpoint {host}:{port} is marked as plaintext, which is valid only for a \
+        "upstream {id:?}: endpoint {host:?} port {port} is marked as plaintext, which is valid only for a \
          route's backend without an identity"
     )]
     Plaintext { id: String, host: String, port: u32 },
-    #[error("upstream {id:?}: endpoint {host}:{port}: {name:?} is not a valid TLS server name")]
+    #[error(
+        "upstream {id:?}: endpoint {host:?} port {port}: {name:?} is not a valid TLS server name"
+    )]
     ServerName { id: String, host: String, port: u32, name: String },
     #[error("upstream {id:?}: destination {address:?} port {port} is not a valid address")]
     Destination { id: String, address: String, port: u32 },
@@ -206,9 +208,9 @@ fn parse_destination(
     id: &str,
     v1::ExternalDestination { address, port }: v1::ExternalDestination,
 ) -> Result<ExternalDestination, InvalidConfigItem> {
-    match (address.parse::<IpAddr>(), port_number(port)) {
-        (Ok(ip), Some(port)) => Ok(ExternalDestination::Address(SocketAddr::new(ip, port))),
-        (Err(_), Some(port)) if !address.is_empty() => Ok(ExternalDestination::Host(address, port)),
+    match (lictor_api::ip::parse(&address), port_number(port)) {
+        (Some(ip), Some(port)) => Ok(ExternalDestination::Address(SocketAddr::new(ip, port))),
+        (None, Some(port)) if !address.is_empty() => Ok(ExternalDestination::Host(address, port)),
         _ => Err(InvalidConfigItem::Destination { id: id.to_owned(), address, port }),
     }
 }
@@ -272,7 +274,7 @@ fn parse_server_error_ejection(wire: v1::PassiveHealthCheck) -> ServerErrorEject
 pub(crate) fn bind_address(address: &str, port: u32) -> Option<SocketAddr> {
     let ip = match address {
         "" | "localhost" => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        text => text.parse().ok()?,
+        text => lictor_api::ip::parse(text)?,
     };
     Some(SocketAddr::new(ip, port_number(port)?))
 }

@@ -303,7 +303,7 @@ impl Address {
     fn describe(&self, port: u16) -> String {
         match self {
             Self::Configured(path) if path.starts_with('/') => path.clone(),
-            Self::Configured(host) => format!("{host}:{port}"),
+            Self::Configured(host) => lictor_api::names::join_host_port(host, port),
             Self::Pod(address) => SocketAddr::new(*address, port).to_string(),
             Self::Loopback { .. } => format!("{LOOPBACK}:{port}"),
         }

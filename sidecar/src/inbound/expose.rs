@@ -130,7 +130,8 @@ impl Exposer {
 
     fn metrics_address(&self, proxy: &v1::Proxy) -> Option<SocketAddr> {
         let (host, port) = self.metrics.as_ref().and(proxy.metrics_address.rsplit_once(':'))?;
-        let host = if host.is_empty() { "0.0.0.0" } else { host.trim_matches(['[', ']']) };
+        let wildcard = if proxy.bind_address.contains(':') { "::" } else { "0.0.0.0" };
+        let host = if host.is_empty() { wildcard } else { host };
         bind_address(host, port.parse().ok()?)
     }
 

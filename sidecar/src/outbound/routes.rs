@@ -123,7 +123,8 @@ impl RoutingTable {
     }
 
     fn best_route(&self, to: SocketAddr) -> Option<&Route> {
-        let matching = [to.port(), ANY_PORT].map(|port| self.0.get(&(to.ip(), port)));
+        let address = lictor_api::ip::virtual_ipv4(to.ip());
+        let matching = [to.port(), ANY_PORT].map(|port| self.0.get(&(address, port)));
         matching.into_iter().flatten().min_by_key(|route| route.kind)
     }
 

@@ -283,7 +283,7 @@ impl<'a> Failover<'a> {
         let (service, instance) = (self.cluster.service_label(), &attempt.instance);
         tracing::warn!(
             dst.service = %service,
-            dst.addr = %format_args!("{}:{}", instance.host, instance.port),
+            dst.addr = %lictor_api::names::join_host_port(&instance.host, instance.port),
             dst.gateway = instance.gateway_name(),
             ?pause,
             error = %reason,

@@ -224,7 +224,7 @@ impl ClusterHandle {
         let service = self.service_label();
         tracing::warn!(
             dst.service = %service,
-            dst.addr = %format_args!("{host}:{port}"),
+            dst.addr = %lictor_api::names::join_host_port(host, *port),
             dst.gateway = attempt.instance.gateway_name(),
             ?pause,
             error = "too many consecutive server errors",

@@ -2,7 +2,7 @@
 
 use std::{
     io::ErrorKind,
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket},
+    net::{Ipv4Addr, SocketAddr, UdpSocket},
     time::Duration,
 };
 
@@ -101,7 +101,7 @@ async fn rules_redirect_dns_queries() {
     // another port, only the queries sent to port 53 of its own address are redirected.
     for (port, asked) in [(53, "10.9.0.9:53"), (8600, "10.9.0.2:53")] {
         let resolver = machines.run_remotely(|| UdpSocket::bind((there, port))).unwrap();
-        let led_to = Some(SocketAddrV4::new(there, port));
+        let led_to = Some(SocketAddr::from((there, port)));
         Rules { port: 15001, resolver: led_to, ..Rules::default() }.apply().unwrap();
         let application = as_user(APPLICATION_UID, || UdpSocket::bind("0.0.0.0:0")).unwrap();
         application.send_to(b"query", asked).unwrap();

@@ -2761,8 +2761,8 @@ spec:
       configMap: {name: lictor-roots}
   # Each step is an init container, because the image has no shell to run commands in sequence.
   initContainers:
-    - name: resolve-a
-      args: ["resolve","-server=mesh-dns.mesh-system.svc","consul.service.mesh.example","A"]
+    - name: resolve-address
+      args: ["resolve","-server=mesh-dns.mesh-system.svc","consul.service.mesh.example","ANY"]
       image: registry.example/lictor/lictor@sha256:0000000000000000000000000000000000000000000000000000000000000000
       imagePullPolicy: Always
       securityContext:

@@ -43,7 +43,9 @@ pub struct Config {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The agent address is malformed.
-    #[error("{0:?} is not an agent's address; use host:port, http://, https:// or unix://")]
+    #[error(
+        "{0:?} is not an agent's address; use host:port, [IPv6]:port, http://, https:// or unix://"
+    )]
     Address(String),
     /// A certificate, key or token file cannot be read or parsed.
     #[error("reading {path}: {problem}", path = path.display())]

@@ -158,6 +158,22 @@ pub struct NodeService {
     pub modify_index: u64,
 }
 
+impl Node {
+    /// Returns whether any advertised address is an IPv6 address.
+    pub fn advertises_ipv6(&self) -> bool {
+        let tagged = ["lan_ipv6", "wan", "wan_ipv6"].map(|tag| self.tagged_addresses.get(tag));
+        tagged.into_iter().flatten().chain([&self.address]).any(|it| crate::ip::is_ipv6(it))
+    }
+}
+
+impl ConnectProxyConfig {
+    /// Applies [`crate::ip::normalize`] to the addresses of the application and the upstreams.
+    pub fn normalize_addresses(&mut self) {
+        crate::ip::normalize(&mut self.local_service_address);
+        self.upstreams.iter_mut().for_each(|it| crate::ip::normalize(&mut it.local_bind_address));
+    }
+}
+
 impl NodeService {
     /// Returns the service that mesh clients reach through this instance: the destination of a
     /// proxy, or the service itself if it is Connect-native.

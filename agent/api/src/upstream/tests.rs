@@ -188,7 +188,7 @@ proptest! {
     fn display_round_trips(
         service in "[a-z0-9_-]{1,20}",
         datacenter in prop::option::of("[a-z0-9_-]{1,10}"),
-        bind_address in any::<IpAddr>(),
+        bind_address in any::<IpAddr>().prop_map(|ip| ip.to_canonical()),
         bind_port in 1u16..,
         destination_port in prop::option::of("[a-z0-9-]{1,15}"),
         mode in prop::option::of(prop_oneof![

@@ -22,7 +22,7 @@ mod wildcards;
 
 use std::{
     collections::BTreeMap,
-    net::{Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     process::ExitCode,
     time::Duration,
 };
@@ -53,7 +53,7 @@ use super::{
         reach, send,
         traffic::{fetch_evidence, fetch_traffic, no_leader},
     },
-    resolve::{DnsResult, probe_name},
+    dns::{DnsResult, probe_name},
 };
 use bypass::MeshBypassServices;
 use facts::{CriticalCheck, DnsProbe, DoctorFacts};
@@ -269,7 +269,10 @@ async fn probe_dns(facts: &DoctorFacts) -> Option<DnsProbe> {
         own.dns_addrs.iter().find_map(|address| address.strip_prefix("udp://")?.parse().ok())?;
     let is_agent_local = is_local(&facts.address);
     if address.ip().is_unspecified() && is_agent_local {
-        address.set_ip(Ipv4Addr::LOCALHOST.into());
+        address.set_ip(match address {
+            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+        });
     }
     if !is_agent_local && (address.ip().is_loopback() || address.ip().is_unspecified()) {
         return None;

@@ -54,7 +54,7 @@ use anyhow::Context as _;
 use clap::{ArgMatches, Command};
 use lictor_api::error::chain;
 use lictor_cli_base::go_flags::FlagOrder;
-pub use lictor_cli_base::{child, go_flags, interfaces, log_level, output};
+pub use lictor_cli_base::{child, dns, go_flags, interfaces, log_level, output};
 use lictor_runtime::random::seed_thread;
 
 /// Heading in a command's help for the flags that select the agent and the credentials.

@@ -149,7 +149,7 @@ fn detailed_table(members: &[Member]) -> Vec<Vec<String>> {
             member.tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
         rows.push(output::table_row([
             &member.name,
-            &format!("{}:{}", member.addr, member.port),
+            &lictor_api::names::join_host_port(&member.addr, member.port),
             status_name(member.status),
             &tags.join(","),
         ]));

@@ -86,6 +86,7 @@ impl ResponseSections {
             LookupResult::Empty => Self::default(),
             LookupResult::Branch => Self::no_data(context),
             LookupResult::Address(ip) => Self::from_address(*ip, context),
+            LookupResult::Virtual(ip) => Self::from_virtual_address((*ip).into(), context),
             LookupResult::Node(node) => Self::from_node(node, context),
             LookupResult::Instances(instances) => {
                 let mut answer = if context.qtype == RecordType::SRV {
@@ -153,6 +154,12 @@ impl ResponseSections {
         } else {
             Self { additional: vec![(0, found)], ..Self::default() }
         }
+    }
+
+    fn from_virtual_address(ipv4: IpAddr, context: &AnswerContext<'_>) -> Self {
+        let wants_ipv6 = context.zone.has_ipv6 && context.qtype == RecordType::AAAA;
+        let ipv6 = lictor_api::ip::virtual_ipv6(ipv4).filter(|_| wants_ipv6);
+        Self::from_address(ipv6.map_or(ipv4, IpAddr::V6), context)
     }
 
     fn from_node(node: &Node, context: &AnswerContext<'_>) -> Self {

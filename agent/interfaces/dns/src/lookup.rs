@@ -4,7 +4,7 @@
 //! a warning is returned unless `only_passing` is set. Results are shuffled with the caller's
 //! random number generator.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use lictor_api::{
     ServiceName,
@@ -43,8 +43,9 @@ pub enum LookupResult<'s> {
     Node(&'s Node),
     /// Healthy instances, at least one, in random order.
     Instances(Vec<Instance<'s>>),
-    /// An address encoded in the name, or a service's virtual IP.
+    /// An address encoded in the name.
     Address(IpAddr),
+    Virtual(Ipv4Addr),
 }
 
 /// Finds the catalog entries for a name in the served domain.
@@ -122,7 +123,7 @@ pub fn lookup<'s>(
         Subject::Virtual(_) => {
             let is_seen = may_read_service(viewer, name);
             let address = state.catalog.virtual_address(name).filter(|_| is_seen);
-            address.map_or(LookupResult::Empty, |ip| LookupResult::Address(ip.into()))
+            address.map_or(LookupResult::Empty, LookupResult::Virtual)
         }
         Subject::Domain | Subject::Branch => LookupResult::Branch,
         // No prepared query has this name. The name still exists in DNS if it is a suffix of a

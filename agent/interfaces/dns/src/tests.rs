@@ -43,6 +43,7 @@ fn zone() -> Zone {
         datacenter: "dc1".to_owned(),
         server: true,
         wan: false,
+        has_ipv6: false,
         settings: Dns {
             node_ttl: Duration::ZERO,
             service_ttl: BTreeMap::new(),

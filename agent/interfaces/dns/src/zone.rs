@@ -39,6 +39,8 @@ pub struct Zone {
     pub server: bool,
     /// Whether to request WAN addresses from other datacenters.
     pub wan: bool,
+    /// Whether virtual IPs have AAAA records. Some clients would try them without an IPv6 route.
+    pub has_ipv6: bool,
     pub settings: Dns,
 }
 
@@ -54,6 +56,8 @@ impl Zone {
             datacenter: config.datacenter.clone(),
             server: config.server,
             wan: config.translate_wan_addrs,
+            has_ipv6: config.advertise_addr.is_ipv6()
+                || config.tagged_addresses.contains_key("lan_ipv6"),
             settings: config.dns.clone(),
         })
     }

@@ -67,6 +67,7 @@ pub fn import_registrations(
         local_scripts: true,
         remote_scripts: true,
         max_output_bytes: config.check_output.max_bytes,
+        is_ipv6_node: config.advertise_addr.is_ipv6(),
     };
     let mut report = ImportReport::default();
     let services = report.read_services(&consul_dir.join("services"), policy)?;

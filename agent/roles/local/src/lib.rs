@@ -553,6 +553,7 @@ impl LocalConfig {
                 local_scripts: config.enable_local_script_checks,
                 remote_scripts: config.enable_remote_script_checks,
                 max_output_bytes: config.check_output.max_bytes,
+                is_ipv6_node: config.advertise_addr.is_ipv6(),
             },
             sidecar_ports: config.sidecar_ports.clone(),
             expose_ports: config.expose_ports.clone(),

@@ -16,6 +16,7 @@ use std::{
 use lictor_api::{
     CheckId, GoDuration, NodeName, ServiceId,
     contract::{CONSUL_SERVICE, SERF_CHECK_ID},
+    ip,
     types::{
         agent::{CheckDefinition, ServiceDefinition},
         catalog::{NodeService, ServiceAddress, ServiceConnect, ServicePort, Weights},
@@ -59,6 +60,8 @@ pub struct CheckPolicy {
     pub remote_scripts: bool,
     /// Maximum size of a check's stored output.
     pub max_output_bytes: u32,
+    /// Whether callers reach an instance without an address over IPv6.
+    pub is_ipv6_node: bool,
 }
 
 impl CheckPolicy {
@@ -86,7 +89,12 @@ pub fn service(
     if definition.name.is_empty() {
         return Err(RegistrationError::MissingServiceName);
     }
-    if matches!(definition.address.as_str(), "0.0.0.0" | "::" | "[::]") {
+    ip::normalize(&mut definition.address);
+    definition.tagged_addresses.values_mut().for_each(|it| ip::normalize(&mut it.address));
+    if let Some(proxy) = &mut definition.proxy {
+        proxy.normalize_addresses();
+    }
+    if matches!(definition.address.as_str(), "0.0.0.0" | "::") {
         return Err(RegistrationError::InvalidServiceAddress);
     }
     if definition.id.is_empty() {

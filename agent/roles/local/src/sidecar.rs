@@ -31,6 +31,7 @@ pub fn sidecar_id(service: &ServiceId) -> ServiceId {
 pub fn expand(
     parent: &ServiceDefinition,
     mut sidecar: ServiceDefinition,
+    is_ipv6_node: bool,
     free_port: impl FnOnce() -> Result<u16, String>,
 ) -> Result<ServiceDefinition, RegistrationError> {
     let refuse = |text: &str| Err(RegistrationError::InvalidSidecar(text.to_owned()));
@@ -60,6 +61,7 @@ pub fn expand(
     if sidecar.name.is_empty() {
         sidecar.name = ServiceName::from(format!("{}{SIDECAR_PROXY_SUFFIX}", parent.name));
     }
+    lictor_api::ip::normalize(&mut sidecar.address);
     if sidecar.address.is_empty() {
         sidecar.address.clone_from(&parent.address);
     }
@@ -81,7 +83,7 @@ pub fn expand(
     fill_proxy_defaults(parent, &mut sidecar);
     sidecar.check = take_single_check(&mut sidecar);
     if sidecar.check.is_none() && sidecar.checks.is_empty() {
-        sidecar.checks = default_checks(parent, &sidecar);
+        sidecar.checks = default_checks(parent, &sidecar, is_ipv6_node);
     }
     Ok(sidecar)
 }
@@ -108,8 +110,14 @@ fn fill_proxy_defaults(parent: &ServiceDefinition, sidecar: &mut ServiceDefiniti
     }
 }
 
-fn default_checks(parent: &ServiceDefinition, sidecar: &ServiceDefinition) -> Vec<CheckDefinition> {
-    let address = if sidecar.address.is_empty() { "127.0.0.1" } else { &sidecar.address };
+fn default_checks(
+    parent: &ServiceDefinition,
+    sidecar: &ServiceDefinition,
+    is_ipv6_node: bool,
+) -> Vec<CheckDefinition> {
+    // The check uses the callers' IP family, so that a listener in the other one fails it.
+    let loopback = if is_ipv6_node { "::1" } else { "127.0.0.1" };
+    let address = if sidecar.address.is_empty() { loopback } else { &sidecar.address };
     let listening = CheckDefinition {
         name: SIDECAR_LISTENING_CHECK.to_owned(),
         tcp: lictor_api::names::join_host_port(address, sidecar.port),

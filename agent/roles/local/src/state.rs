@@ -333,8 +333,9 @@ impl LocalRegistrations {
             None => None,
             Some(requested) => {
                 let id = sidecar::sidecar_id(&service.id);
-                let sidecar =
-                    sidecar::expand(&service, *requested, || self.free_port(sidecar_ports, &id))?;
+                let sidecar = sidecar::expand(&service, *requested, policy.is_ipv6_node, || {
+                    self.free_port(sidecar_ports, &id)
+                })?;
                 Some(registration::service(sidecar, source, policy)?)
             }
         };

@@ -16,6 +16,7 @@ use std::{
     sync::Arc,
 };
 
+use lictor_api::network::Network;
 use lictor_api::{
     CONSUL_VERSION,
     contract::{ROLE_CLIENT, ROLE_SERVER, TAG_ROLE},
@@ -268,7 +269,8 @@ fn pool_settings(
         keyring: Keyring::open(keyring_file.as_deref(), encrypt.as_deref())?,
         verify_incoming: config.gossip.verify_incoming,
         verify_outgoing: config.gossip.verify_outgoing,
-        allowed: allowed.iter().map(ToString::to_string).collect(),
+        // A socket at `::` reports IPv4 senders as `::ffff:a.b.c.d`, which the engine compares as is.
+        allowed: allowed.iter().flat_map(Network::spellings).collect(),
         snapshot: directory.map(|directory| directory.join(format!("{file}.snapshot"))),
         rejoin_after_leave: config.join.rejoin_after_leave,
         ..PoolSettings::new(&name, node_id, bind, profile)

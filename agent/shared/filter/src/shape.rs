@@ -65,9 +65,12 @@ impl Shape {
 
     fn from_schema_type(of: &Type) -> Self {
         match of {
-            Type::Text(_) | Type::Lower(_) | Type::Upper | Type::OneOf(_, _) | Type::Duration => {
-                Self::Text
-            }
+            Type::Text(_)
+            | Type::Lower(_)
+            | Type::Upper
+            | Type::Host
+            | Type::OneOf(_, _)
+            | Type::Duration => Self::Text,
             Type::Bool => Self::Bool,
             Type::Integer(_) | Type::Range(_, _, _) | Type::Percentage | Type::Nanoseconds => {
                 Self::Number

@@ -13,6 +13,7 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use lictor_api::{GoDuration, client::Client, network::Network, spiffe::is_service_name};
 use lictor_cli::output;
+use lictor_config::machine::wildcard;
 use lictor_sidecar::config::parse_key_directory;
 use serde_json::{Value, json};
 
@@ -256,7 +257,7 @@ impl GatewayFlags {
     ) -> Vec<String> {
         let mut warnings = Vec::new();
         if !kind.has_health_listener() && address.is_closed_by(sockets) {
-            let ip = address.advertised_ip().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+            let ip = address.advertised_ip().unwrap_or_else(wildcard);
             let socket = SocketAddr::new(ip, address.port);
             warnings.push(format!(
                 "-bind-address replaces -address, so nothing listens at {socket} for callers in \
@@ -306,7 +307,7 @@ impl GatewayFlags {
                 "-bind-address {text:?}: the name {name:?} is used twice"
             );
         }
-        // `[::]` cannot be registered, and a gateway without an address listens only on IPv4.
+        // `[::]` cannot be registered, and on an IPv4 node, the default is `0.0.0.0`.
         let any_ipv6 = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
         if sockets.is_empty() && address.ip == Some(any_ipv6) {
             sockets.insert("default", SocketAddr::new(any_ipv6, address.port));
@@ -321,8 +322,8 @@ impl GatewayFlags {
     ) -> Option<SocketAddr> {
         let mut address = address.filter(|_| kind.has_health_listener())?;
         // A load balancer probes the address at which it reaches the listeners.
-        if self.bind_address.is_empty() {
-            address.ip.get_or_insert(Ipv4Addr::UNSPECIFIED.into());
+        if address.ip.map_or(self.bind_address.is_empty(), |ip| ip == Ipv4Addr::UNSPECIFIED) {
+            address.ip = Some(wildcard());
         }
         Some(address.health_listener())
     }

@@ -3,7 +3,12 @@
 //!
 //! Each upstream request uses a new connection, so that each request is load balanced separately.
 
-use std::{net::SocketAddr, process::ExitCode, sync::Arc, time::Duration};
+use std::{
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    process::ExitCode,
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
@@ -27,6 +32,7 @@ use tokio::{
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Grace period at shutdown in which a newly accepted connection can still send its first request.
 const REQUEST_DELAY: Duration = Duration::from_millis(100);
+const DEFAULT_PORT: u16 = 8080;
 /// Maximum size of an upstream response.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 /// Maximum number of concurrent connections, far more than the demo needs.
@@ -35,9 +41,9 @@ const MAX_CONNECTIONS: usize = 256;
 /// Flags of `demo app`.
 #[derive(Debug, clap::Args)]
 pub struct AppCommand {
-    /// Address to listen on
-    #[arg(long, default_value = "0.0.0.0:8080")]
-    listen: SocketAddr,
+    /// Address to listen on; the default is port 8080 of all IPv4 and IPv6 addresses
+    #[arg(long)]
+    listen: Option<SocketAddr>,
     /// Text at the start of each response
     #[arg(long, default_value = "")]
     prefix: String,
@@ -54,10 +60,13 @@ Example:
   lictor demo app -prefix='Corp ' -upstream=http://127.0.0.1:5000";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
-        let listener = TcpListener::bind(self.listen)
-            .await
-            .with_context(|| format!("listening on {}", self.listen))?;
-        output::print_line(format!("listening on {}", self.listen));
+        let address = self.listen.unwrap_or_else(|| match lictor_config::machine::has_ipv6() {
+            true => (Ipv6Addr::UNSPECIFIED, DEFAULT_PORT).into(),
+            false => (Ipv4Addr::UNSPECIFIED, DEFAULT_PORT).into(),
+        });
+        let listener =
+            TcpListener::bind(address).await.with_context(|| format!("listening on {address}"))?;
+        output::print_line(format!("listening on {address}"));
         let tasks = Tasks::new();
         let shutdown = tasks.shutdown().clone();
         let mut terminate = signal(SignalKind::terminate()).context("listening for signals")?;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, ensure};
 use lictor_api::types::intention::{Intention, IntentionAction};
-use lictor_cli::resolve;
+use lictor_cli::dns;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -121,7 +121,7 @@ async fn demonstrate_dns(stage: &DemoMesh) -> anyhow::Result<()> {
         ("japan-app.connect.consul.", "SRV"),
     ] {
         command(&format!("dig @{} -p {} +noall +answer {name} {kind}", server.ip(), server.port()));
-        let records = resolve::query_records(server, name, kind).await?;
+        let records = dns::query_records(server, name, kind).await?;
         records.iter().for_each(|record| line(record));
         let expected = match (name.contains(".connect."), kind) {
             (_, "A") => japan.app.ip().to_string(),

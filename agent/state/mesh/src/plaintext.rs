@@ -69,7 +69,7 @@ impl AddressIndex {
     }
 
     pub fn destination(&self, state: &State, address: IpAddr, port: u16) -> Option<AddressName> {
-        if let Some(name) = self.virtual_ips.get(&address) {
+        if let Some(name) = self.virtual_ips.get(&lictor_api::ip::virtual_ipv4(address)) {
             return Some(AddressName { name: name.clone(), requires_mtls: true });
         }
         let name = self.services.get(&(address, port)).or_else(|| {

@@ -32,7 +32,12 @@ mod upstream_chain;
 mod upstream_settings;
 mod view;
 
-use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+};
 
 use lictor_api::{
     mesh::v1::UpstreamRequest,
@@ -227,8 +232,8 @@ pub fn compile(
     if let Subject::Proxy(registered) = subject {
         let mut merged = registered.proxy.clone();
         central::merge(&state.config_entries, service, &mut merged);
-        inbound = Some(inbound::compile(state, topics, registered, &merged));
-        redirection = Redirection::compile(&state.config_entries, topics, &merged, options);
+        inbound = Some(inbound::compile(state, topics, registered, &merged, options));
+        redirection = Redirection::compile(state, topics, &merged, options);
     }
     let (policy, request_handling) = compile_inbound_rules(state, topics, subject, options);
     let mut config = ProxyConfig {
@@ -315,6 +320,16 @@ fn has_outbound_http_rules(entries: &ConfigEntries, upstreams: &ProxyUpstreams) 
 impl CompileOptions<'_> {
     const fn admits_by_default(self) -> bool {
         self.default_allow && !self.is_restricted_by_agent
+    }
+
+    /// Returns the address that a proxy without one listens on. `::` also accepts IPv4. It is not
+    /// the default everywhere, because a firewall for IPv4 may not cover IPv6.
+    fn wildcard(self, state: &State) -> IpAddr {
+        match self.node.and_then(|it| state.catalog.node(it)).is_some_and(|it| it.advertises_ipv6())
+        {
+            true => Ipv6Addr::UNSPECIFIED.into(),
+            false => Ipv4Addr::UNSPECIFIED.into(),
+        }
     }
 }
 

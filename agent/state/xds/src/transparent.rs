@@ -1,6 +1,11 @@
 //! Translates the listener for the connections that the kernel redirects to a transparent proxy.
 
-use std::{collections::BTreeSet, iter, net::IpAddr, time::Duration};
+use std::{
+    collections::BTreeSet,
+    iter,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    time::Duration,
+};
 
 use envoy_types::pb::envoy::{
     config::{
@@ -11,6 +16,7 @@ use envoy_types::pb::envoy::{
     },
     extensions::filters::listener::original_dst::v3::OriginalDst,
 };
+use lictor_api::ip;
 use lictor_mesh::proxy::{Entrance, Redirection, RouteMatch, Upstream, Upstreams};
 
 use crate::{
@@ -53,7 +59,7 @@ pub(crate) fn translate(
     }
     // Envoy compares the port first, and does not fall back to the chains without a port.
     let all_ports = iter::once(None).chain(ports.iter().copied());
-    let mut selections = select_virtual_addresses(routes, all_ports, &mut group);
+    let mut selections = select_virtual_addresses(routes, all_ports, redirection, &mut group);
     selections.extend(destinations);
     remove_duplicates(&mut selections);
     if passes_through {
@@ -61,10 +67,13 @@ pub(crate) fn translate(
             cluster::original_destination(PASSTHROUGH_CLUSTER, PASSTHROUGH_CONNECT_TIMEOUT);
         group.add(cluster::resource(&passthrough));
     }
-    let build = |settings: &Settings| {
-        build_listener(redirection.port.into(), &selections, passes_through, settings)
-    };
-    group.add(settings.listener_resource(build));
+    let loopbacks = iter::once(Ipv4Addr::LOCALHOST.into());
+    for loopback in loopbacks.chain(redirection.has_ipv6.then_some(Ipv6Addr::LOCALHOST.into())) {
+        let address = SocketAddr::new(loopback, redirection.port);
+        let build =
+            |settings: &Settings| build_listener(address, &selections, passes_through, settings);
+        group.add(settings.listener_resource(build));
+    }
     group
 }
 
@@ -74,7 +83,7 @@ fn select_destinations<'a>(routes: &'a Upstreams, group: &mut Group) -> Vec<Sele
         let Entrance::Redirected(RouteMatch::Destination(destination)) = &upstream.entrance else {
             continue;
         };
-        let (ip, port) = (destination.address.parse::<IpAddr>().ok(), destination.port);
+        let (ip, port) = (ip::parse(&destination.address), destination.port);
         // Without a route, the connections would bypass the terminating gateway and its intentions.
         if ip.is_none() {
             group.report(format!(
@@ -92,6 +101,7 @@ fn select_destinations<'a>(routes: &'a Upstreams, group: &mut Group) -> Vec<Sele
 fn select_virtual_addresses<'a>(
     routes: &'a Upstreams,
     ports: impl Iterator<Item = Option<u32>> + Clone,
+    redirection: Redirection,
     group: &mut Group,
 ) -> Vec<Selection<'a>> {
     let mut selections = Vec::new();
@@ -108,6 +118,9 @@ fn select_virtual_addresses<'a>(
             ));
         }
         let upstream = Some((id.as_str(), upstream));
+        let derived = addresses.iter().filter_map(|it| ip::virtual_ipv6(*it));
+        let derived = derived.filter(|_| redirection.has_ipv6).map(IpAddr::V6);
+        let addresses = Vec::from_iter(addresses.iter().copied().chain(derived));
         let select = |port| Selection { port, addresses: addresses.clone(), upstream };
         selections.extend(ports.clone().map(select));
     }
@@ -127,7 +140,7 @@ fn remove_duplicates(selections: &mut Vec<Selection<'_>>) {
 }
 
 fn build_listener(
-    port: u32,
+    address: SocketAddr,
     selections: &[Selection<'_>],
     passes_through: bool,
     settings: &Settings,
@@ -152,8 +165,8 @@ fn build_listener(
         config_type: Some(ConfigType::TypedConfig(pack(OriginalDst {}))),
         filter_disabled: None,
     };
-    let (name, address) =
-        (format!("outbound_listener:127.0.0.1:{port}"), bind_address("127.0.0.1", port));
+    let name = format!("outbound_listener:{address}");
+    let address = bind_address(&address.ip().to_string(), address.port().into());
     Listener {
         listener_filters: vec![original_destination],
         default_filter_chain: Some(FilterChain {

@@ -59,6 +59,10 @@ pub enum ConfigError {
         "Multiple private IPv4 addresses found. Please configure one with 'bind' and/or 'advertise'."
     )]
     ManyPrivateAddresses,
+    #[error(
+        "Multiple IPv6 addresses found: {0:?}. Please configure one with 'bind' and/or 'advertise'."
+    )]
+    ManyIpv6Addresses(Vec<IpAddr>),
     /// The host has no private address to advertise.
     #[error("No private IPv4 address found. Please configure one with 'bind' and/or 'advertise'.")]
     NoPrivateAddress,
@@ -134,8 +138,8 @@ pub fn build_with_templates(
     let server = source.server.unwrap_or(dev);
     let bootstrap_expect = bootstrap::expect(&source, server, dev, &mut warnings)?;
     let data_dir = data_dir(&source, dev)?;
-    let bind_addr = addresses::ip("bind_addr", source.bind_addr.as_deref(), dev)?;
-    let advertised = addresses::advertised(&source, bind_addr, &mut warnings)?;
+    let advertised = addresses::advertised(&source, dev, &mut warnings)?;
+    let bind_addr = advertised.bind;
     let datacenter = datacenter("datacenter", source.datacenter.as_deref(), DEFAULT_DATACENTER)?;
     let primary = source.primary_datacenter.as_deref().filter(|name| !name.is_empty());
     let acl = acl::build(&source.acl)?;
@@ -221,6 +225,7 @@ fn normalize(source: &mut Source, render: AddressRenderer) -> Result<Vec<String>
     let mut warnings = warnings(source);
     expand_addresses(source, render, &mut warnings)?;
     fallbacks::apply(source, &mut warnings);
+    addresses::widen_pod_listeners(source);
     Ok(warnings)
 }
 

@@ -11,6 +11,7 @@ pub mod keys;
 
 pub mod build;
 pub mod files;
+pub mod machine;
 pub mod reload;
 pub mod runtime;
 pub mod source;

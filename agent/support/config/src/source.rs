@@ -195,7 +195,8 @@ section! {
         "Addresses" {
             /// Address that server RPC and gossip listen on.
             bind_addr: Option<String> {
-                default: "0.0.0.0; 127.0.0.1 with `-dev`", bounds: "an IP address",
+                default: "0.0.0.0; `::` if an advertised address is IPv6; 127.0.0.1 with `-dev`",
+                bounds: "an IP address",
                 reload: Restart, example: r#""192.0.2.1""#
             },
             /// Space-separated addresses that HTTP, DNS and gRPC listen on.
@@ -205,7 +206,7 @@ section! {
             },
             /// Address at which other agents reach this agent.
             advertise_addr: Option<String> {
-                default: "`bind_addr`, or the machine's only private IPv4 address if that is 0.0.0.0",
+                default: "`bind_addr`; for a wildcard, the machine's only private IPv4 address, or else its only IPv6 address",
                 bounds: "an IP address other than 0.0.0.0 and ::", reload: Restart,
                 example: r#""192.0.2.2""#
             },

@@ -82,7 +82,7 @@ spec:
   {{- if and (include "lictor.on" (list . .Values.dns.enabled)) (include "lictor.on" (list . .Values.server.enabled)) }}
   {{- $server := printf "-server=%s-dns.%s.svc" (include "lictor.fullname" .) .Release.Namespace }}
   {{- $consul := printf "consul.service.%s" .Values.global.domain }}
-  {{- $steps = append $steps (list "resolve-a" "resolve" $server $consul "A") }}
+  {{- $steps = append $steps (list "resolve-address" "resolve" $server $consul "ANY") }}
   {{- $steps = append $steps (list "resolve-srv" "resolve" $server $consul "SRV") }}
   {{- end }}
   {{- if .Values.global.acls.bootstrapToken.secretName }}

@@ -153,7 +153,7 @@ impl fmt::Display for Instance {
         if let Some(name) = self.gateway_name() {
             write!(f, "gateway {name:?} at ")?;
         }
-        write!(f, "{}:{}", self.host, self.port)
+        f.write_str(&lictor_api::names::join_host_port(&self.host, self.port))
     }
 }
 

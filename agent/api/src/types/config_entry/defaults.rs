@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::{
     common::{FAILOVER_POLICY, LocalityPriority, MeshGatewaySettings, PassiveHealthCheck},
-    kinds::Type::{self, Lower, OneOf, Optional, Range},
+    kinds::Type::{self, Host, List, Lower, OneOf, Optional, Range},
     schema::Schema,
 };
 
@@ -149,7 +149,7 @@ records! {
 
     /// The addresses of a service that is not in the catalog.
     pub struct ExternalDestination {
-        "Addresses" => addresses: Vec<String>,
+        "Addresses" => addresses: Vec<String> = List(&Host),
         "Port" => port: i64,
     }
 

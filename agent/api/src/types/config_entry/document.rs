@@ -181,6 +181,11 @@ impl Reader {
             Type::Text(default) => or_default(string(path, value)?, default),
             Type::Lower(default) => or_default(string(path, value)?.to_lowercase(), default),
             Type::Upper => string(path, value)?.to_uppercase().into(),
+            Type::Host => {
+                let mut host = string(path, value)?;
+                crate::ip::normalize(&mut host);
+                host.into()
+            }
             Type::OneOf(known, message) => {
                 let text = string(path, value)?;
                 if !text.is_empty() && !known.iter().any(|known| *known == text) {

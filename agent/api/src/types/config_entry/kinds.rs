@@ -34,6 +34,8 @@ pub enum Type {
     Lower(&'static str),
     /// A string that is converted to upper case.
     Upper,
+    /// A host name, or an IP address that is rewritten by [`crate::ip::normalize`].
+    Host,
     /// An empty string or one of the listed strings, with the error message for other values.
     OneOf(&'static [&'static str], &'static str),
     /// A boolean.

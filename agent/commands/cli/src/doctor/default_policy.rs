@@ -5,12 +5,12 @@ use lictor_api::{
     types::agent::Member,
 };
 
+use super::facts::MEMBER_STATUS_ALIVE;
 use crate::{
     diagnosis::{Finding, Verdict},
     members::is_server,
 };
 
-const MEMBER_STATUS_ALIVE: u8 = 1;
 const SAME_POLICY: &str = "set the same default_intention_policy on all agents, and reload them";
 
 pub(super) fn findings(members: &[Member]) -> Vec<Finding> {

@@ -24,11 +24,12 @@ use super::{
 };
 use crate::{
     diagnosis::{Fetched, Finding, envoy::ProblemList, probe::PortState, traffic::Evidence},
-    resolve::DnsResult,
+    dns::DnsResult,
 };
 
 /// Gossip status code of a failed member.
 const MEMBER_STATUS_FAILED: u8 = 4;
+pub(super) const MEMBER_STATUS_ALIVE: u8 = 1;
 
 /// The agent responses and probe results from which `lictor doctor` derives its findings.
 #[derive(Debug)]

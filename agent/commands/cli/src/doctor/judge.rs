@@ -11,7 +11,7 @@ use lictor_api::{
 
 use super::{
     authority, certificates, default_policy, degraded, entries, envoy,
-    facts::{AgentSelf, DnsProbe, DoctorFacts, gossip_address},
+    facts::{AgentSelf, DnsProbe, DoctorFacts, MEMBER_STATUS_ALIVE, gossip_address},
     gateways, rebuild, traffic,
 };
 use crate::{
@@ -24,8 +24,8 @@ use crate::{
         shell_quote,
         traffic::visible,
     },
+    dns::DnsResult,
     members::is_server,
-    resolve::DnsResult,
 };
 
 /// Clock skew above which the clocks are considered unsynchronized, in seconds.
@@ -148,7 +148,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         findings.retain(|it| it.subject != GATEWAY || it.verdict != Verdict::Ok);
     }
     findings.extend(critical_services_finding(facts));
-    findings.extend(advertised_address_finding(facts));
+    findings.extend(ip_family_finding(facts).or_else(|| advertised_address_finding(facts)));
     findings.extend(clock_skew_findings(facts));
     findings.extend(dns_server_finding(facts, has_leader));
     findings.extend(authority::findings(facts, has_leader));
@@ -422,6 +422,21 @@ fn describe_port_probe(facts: &DoctorFacts, address: &str, what: &str) -> String
         }
     };
     format!(": {seen}")
+}
+
+/// Finds a member in another IP family, such as an IPv6 machine that advertises its Docker bridge.
+/// Gossip keeps such a member alive, because its own messages arrive.
+fn ip_family_finding(facts: &DoctorFacts) -> Option<Finding> {
+    let own = facts.advertised()?;
+    let members = facts.members.iter().flatten().filter(|it| it.status == MEMBER_STATUS_ALIVE);
+    let (name, other) = members
+        .filter_map(|member| Some((&member.name, gossip_address(member)?)))
+        .find(|(_, address)| address.is_ipv6() != own.is_ipv6())?;
+    let text = format!(
+        "the agent advertises {own} and {name} advertises {other}, so IPv4 and IPv6 are mixed"
+    );
+    let mend = "set advertise_addr to an address in the same IP family on all agents";
+    Some(Finding::new(Verdict::Warning, "address", text, mend))
 }
 
 /// Checks that the agent is reachable at its advertised address.

@@ -1,11 +1,12 @@
 //! The steps of `lictor explain` that use the catalog: registrations, sidecars and health.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, net::Ipv6Addr, sync::Arc};
 
 use lictor_api::{
     contract::{
         K8S_CHECK_TYPE, META_K8S_NAMESPACE, META_POD_NAME, SERF_CHECK_ID, SIDECAR_LISTENING_CHECK,
     },
+    ip,
     names::join_host_port,
     types::{
         catalog::Upstream,
@@ -411,5 +412,27 @@ pub(super) fn stopped_sidecar_advice(
     }
     let (id, node) = (shell_quote(&service.proxy.destination_service_id), shell_quote(&node.name));
     let command = if entries.envoys.contains_row(sidecar) { "envoy" } else { "proxy" };
-    format!("start it on {node}: lictor connect {command} -sidecar-for {id}")
+    let start = format!("start it on {node}: lictor connect {command} -sidecar-for {id}");
+    let configured = service.proxy.config.get("bind_address").and_then(|it| it.as_str());
+    let bind = configured.and_then(ip::parse);
+    let has_ipv6_address = ip::is_ipv6(host(sidecar));
+    let is_remote = ip::parse(host(sidecar)).is_some_and(|it| !it.is_loopback());
+    let family = if has_ipv6_address { "IPv6" } else { "IPv4" };
+    match bind {
+        // `::` accepts both families.
+        Some(bind) if bind.is_ipv6() != has_ipv6_address && bind != Ipv6Addr::UNSPECIFIED => {
+            format!(
+                "callers use {family}, which its bind_address {bind} does not accept: remove that setting"
+            )
+        }
+        Some(bind) if bind.is_loopback() && is_remote => {
+            format!("callers cannot reach its bind_address {bind}: remove that setting")
+        }
+        None if has_ipv6_address => {
+            format!(
+                "{start}; if it runs, it must accept {family}: check bind_address in proxy-defaults"
+            )
+        }
+        _ => start,
+    }
 }

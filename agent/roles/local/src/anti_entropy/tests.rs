@@ -13,8 +13,12 @@ use super::*;
 use crate::{CheckPolicy, Source};
 
 const OUTPUT_SYNC_DELAY: Duration = Duration::from_secs(300);
-const CHECK_POLICY: CheckPolicy =
-    CheckPolicy { local_scripts: false, remote_scripts: false, max_output_bytes: 4096 };
+const CHECK_POLICY: CheckPolicy = CheckPolicy {
+    local_scripts: false,
+    remote_scripts: false,
+    max_output_bytes: 4096,
+    is_ipv6_node: false,
+};
 
 struct Fixture {
     local: LocalRegistrations,

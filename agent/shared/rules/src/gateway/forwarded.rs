@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use ipnet::IpNet;
-use lictor_api::mesh::v1;
+use lictor_api::{ip, mesh::v1, network::Network};
 
 use super::hosts::is_valid_host_header;
 use crate::error::InvalidRule;
@@ -66,7 +66,8 @@ impl ForwardingTrust {
             )));
         }
         let parse = |text: &String| {
-            text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).map_err(|_| {
+            // COMPAT: `IpNet` also accepts leading zeros.
+            text.parse::<Network>().map(IpNet::from).or_else(|_| text.parse()).map_err(|_| {
                 InvalidRule(format!(
                     "Clients.TrustedProxies contains {text:?}: use an IP address or a network \
                      such as 10.0.0.0/8"
@@ -152,7 +153,7 @@ fn trusted_addresses(headers: &HeaderMap, hops: usize) -> Vec<IpAddr> {
     let parse = |item: &[u8]| {
         let text = str::from_utf8(item).ok()?;
         // Some load balancers append the port.
-        text.parse().ok().or_else(|| text.parse::<SocketAddr>().ok().map(|it| it.ip()))
+        ip::parse(text).or_else(|| text.parse::<SocketAddr>().ok().map(|it| it.ip().to_canonical()))
     };
     let mut chain: Vec<IpAddr> =
         last_items(headers, &FORWARDED_FOR).take(hops).map_while(parse).collect();

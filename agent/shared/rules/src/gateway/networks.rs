@@ -2,16 +2,14 @@
 
 use std::net::IpAddr;
 
-use ipnet::{IpNet, Ipv4Net};
-use lictor_api::{mesh::v1, names::prefix};
+use ipnet::IpNet;
+use lictor_api::{mesh::v1, names::prefix, network::Network};
 
 use crate::error::InvalidRule;
 
 /// Maximum number of networks in one list.
 const MAX_NETWORKS: usize = 16_384;
 const MAX_QUOTED_BYTES: usize = 64;
-/// The length of the prefix `::ffff:0:0`, below which IPv6 has the IPv4 addresses.
-const MAPPED_PREFIX_BITS: u8 = 96;
 
 #[derive(Debug, Clone, Default)]
 pub struct NetworkFilter {
@@ -78,11 +76,9 @@ impl Networks {
 
 /// The error is the fix.
 fn parse_network(text: &str) -> Result<IpNet, String> {
-    // The standard parser rejects leading zeros, which other programs read as octal.
-    let address = text.split_once('/').map_or(text, |(address, _)| address).parse::<IpAddr>().ok();
-    let network = address
-        .and_then(|it| if text.contains('/') { text.parse().ok() } else { Some(IpNet::from(it)) });
-    let network: IpNet = network.ok_or("use an IP address, or a network such as 10.0.0.0/8")?;
+    // Unlike `IpNet`, `Network` rejects leading zeros, which other programs read as octal.
+    let network = text.parse::<Network>().map(IpNet::from);
+    let network = network.or(Err("use an IP address, or a network such as 10.0.0.0/8"))?;
     if network.trunc() != network {
         return Err(format!(
             "use the network {} or the address {}",
@@ -90,11 +86,7 @@ fn parse_network(text: &str) -> Result<IpNet, String> {
             network.addr()
         ));
     }
-    let (IpNet::V6(ipv6), IpAddr::V4(mapped)) = (network, network.addr().to_canonical()) else {
-        return Ok(network);
-    };
-    let bits = ipv6.prefix_len().saturating_sub(MAPPED_PREFIX_BITS);
-    Ok(Ipv4Net::new(mapped, bits).map_or(network, IpNet::V4))
+    Ok(network)
 }
 
 fn merge<T: Ord + Copy>(mut ranges: Vec<(T, T)>) -> Box<[(T, T)]> {
@@ -127,7 +119,7 @@ mod tests {
     #[test]
     fn networks_include_both_ends() {
         let filter =
-            allowing(&["10.0.0.0/8", "10.1.0.0/16", "2001:db8::/32", "::ffff:1.2.3.4"]).unwrap();
+            allowing(&["10.0.0.0/8", "10.1.0.0/16", "[2001:db8::]/32", "::ffff:1.2.3.4"]).unwrap();
         let admits = |address: &&str| filter.admits(address.parse().unwrap());
         let inside =
             ["10.0.0.0", "10.255.255.255", "::ffff:10.2.0.1", "2001:db8:ffff::1", "1.2.3.4"];

@@ -5,11 +5,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use anyhow::{Context, anyhow, ensure};
 use lictor_api::types::{agent::AgentService, catalog::ServiceAddress};
 use lictor_cli::interfaces::render_address;
+use lictor_config::machine::{loopback, wildcard};
 use rustls_pki_types::DnsName;
 
 /// COMPAT: the port that Consul registers for a gateway by default.
 const DEFAULT_PORT: u16 = 8443;
-const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// The address of a gateway's registration and health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,13 +54,13 @@ impl GatewayAddress {
     /// Returns the address of the health listener. It is on loopback if the gateway advertises no
     /// address of this machine, as behind NAT.
     pub(super) fn health_listener(self) -> SocketAddr {
-        SocketAddr::new(self.ip.filter(|ip| is_local(*ip)).unwrap_or(LOOPBACK), self.port)
+        SocketAddr::new(self.ip.filter(|ip| is_local(*ip)).unwrap_or_else(loopback), self.port)
     }
 
     /// Returns the address to which the agent's TCP check connects.
     pub(super) fn check_target(self) -> SocketAddr {
         let ip = self.advertised_ip().filter(|ip| is_local(*ip));
-        SocketAddr::new(ip.unwrap_or(LOOPBACK), self.port)
+        SocketAddr::new(ip.unwrap_or_else(loopback), self.port)
     }
 
     /// Returns whether `sockets` replace this address without covering it. An address behind NAT
@@ -82,7 +82,7 @@ impl GatewayAddress {
             (socket.port() != self.port, has_other_ip)
         });
         match best {
-            Some(any) if any.ip().is_unspecified() => SocketAddr::new(LOOPBACK, any.port()),
+            Some(any) if any.ip().is_unspecified() => SocketAddr::new(loopback(), any.port()),
             Some(socket) => *socket,
             None => self.check_target(),
         }
@@ -98,7 +98,7 @@ pub(super) fn parse_bind_address(
     let (name, address) = pair.context("expected NAME=IP:PORT, as in lan=10.0.0.5:8443")?;
     let GatewayAddress { ip, port } =
         GatewayAddress::parse_with_default_port(address, default_port)?;
-    Ok((name, SocketAddr::new(ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), port)))
+    Ok((name, SocketAddr::new(ip.unwrap_or_else(wildcard), port)))
 }
 
 /// Parses `HOST:PORT` or `HOST`. A host name is kept, so that other datacenters resolve it.
@@ -141,6 +141,5 @@ pub(super) fn is_local(ip: IpAddr) -> bool {
 }
 
 fn parse_ip(host: &str) -> Option<IpAddr> {
-    let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    if host == "localhost" { Some(LOOPBACK) } else { bracketed.unwrap_or(host).parse().ok() }
+    if host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { lictor_api::ip::parse(host) }
 }

@@ -97,7 +97,7 @@ pub(super) fn compile(
     };
     let terminates_tls = registered.kind == ServiceKind::TerminatingGateway;
     if is_sni_gateway(registered.kind) {
-        let addresses = addresses::listen_sockets(registered, config);
+        let addresses = addresses::listen_sockets(registered, config, options.wildcard(state));
         gateway.settings.sni_listener = Some(v1::SniListener { addresses, terminates_tls });
     }
     let backends = match registered.kind {
@@ -175,7 +175,7 @@ fn add_routes(
     let pod_gateway = PodGateway::of(registered);
     let addresses = match addresses::is_pod(registered) {
         true => addresses::pod_addresses(),
-        false => addresses::listen_addresses(registered, config),
+        false => addresses::listen_addresses(registered, config, options.wildcard(state)),
     };
     // INVARIANT: the registration selects the routes and keys, not the name. A gateway on a VM may
     // have the name of one in Kubernetes.

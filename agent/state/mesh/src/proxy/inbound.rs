@@ -1,6 +1,9 @@
 //! Compiles a proxy's public listener and its exposed paths (Consul: "Expose paths configuration").
 
-use std::{net::IpAddr, time::Duration};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
 
 use lictor_api::{
     contract::META_POD_UID,
@@ -14,7 +17,7 @@ use lictor_api::{
 use lictor_core::state::{State, Topic, WatchSet};
 
 use super::{
-    LOOPBACK,
+    CompileOptions, LOOPBACK,
     endpoints::serves_default_port_only,
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
     settings::OpaqueConfig,
@@ -31,15 +34,19 @@ pub(super) fn compile(
     topics: &mut WatchSet,
     registered: &NodeService,
     merged: &ConnectProxyConfig,
+    options: CompileOptions<'_>,
 ) -> InboundListener {
     if state.cluster.security.enforces(Rule::PermissiveMode) {
         topics.add(Topic::ConfigKind(MESH.into()));
     }
     let config = OpaqueConfig(&merged.config);
     let application = compile_application(merged);
+    let host = config.non_empty_string("bind_address");
+    let mut host = host.unwrap_or_else(|| bind_address(registered, options.wildcard(state)));
+    lictor_api::ip::normalize(&mut host);
     InboundListener {
         proxy_id: registered.id.to_string(),
-        host: config.non_empty_string("bind_address").unwrap_or_else(|| bind_address(registered)),
+        host,
         port: config.number("bind_port").unwrap_or(registered.port.into()),
         handshake_timeout: config
             .milliseconds("handshake_timeout_ms")
@@ -99,16 +106,17 @@ fn compile_application(merged: &ConnectProxyConfig) -> Application {
     }
 }
 
-/// Returns the registered address if it is an IP address, and otherwise the unspecified address.
+/// Returns the registered address if it is an IP address, and otherwise the node's `wildcard`.
 /// A pod has its own network namespace, so its proxy always listens on all addresses.
-fn bind_address(registered: &NodeService) -> String {
+fn bind_address(registered: &NodeService, wildcard: IpAddr) -> String {
     let address = &registered.address;
     let is_pod = registered.meta.contains_key(META_POD_UID);
     match address.parse::<IpAddr>() {
         Ok(ip) if is_pod && ip.is_ipv6() => "::".to_owned(),
         Ok(_) if !is_pod => address.clone(),
         Err(_) if !is_pod && address == "localhost" => LOOPBACK.to_owned(),
-        _ => "0.0.0.0".to_owned(),
+        Ok(_) => Ipv4Addr::UNSPECIFIED.to_string(),
+        Err(_) => wildcard.to_string(),
     }
 }
 

@@ -29,8 +29,8 @@ use lictor_api::{
 use lictor_core::{
     feature_level::SERVICE_ROUTES_LEVEL,
     state::{
-        AttachedRoutes, ConfigEntries, Folded, Instance, OpenRoutes, ServiceRoutes, State, Topic,
-        WatchSet, config_entry::is_dialed_directly,
+        AttachedRoutes, Folded, Instance, OpenRoutes, ServiceRoutes, State, Topic, WatchSet,
+        config_entry::is_dialed_directly,
     },
 };
 
@@ -56,6 +56,8 @@ pub struct Redirection {
     pub port: u16,
     /// Whether connections to addresses outside the mesh are rejected instead of passed through.
     pub mesh_destinations_only: bool,
+    /// Whether the node advertises IPv6. Envoy cannot find that out, and fails on a missing `::1`.
+    pub has_ipv6: bool,
 }
 
 /// The inputs of a transparent proxy's routes.
@@ -85,7 +87,7 @@ pub struct TransparentListener {
 impl Redirection {
     /// Returns `None` unless the proxy is in transparent mode and its version supports that mode.
     pub(super) fn compile(
-        entries: &ConfigEntries,
+        state: &State,
         topics: &mut WatchSet,
         merged: &ConnectProxyConfig,
         options: CompileOptions<'_>,
@@ -94,8 +96,9 @@ impl Redirection {
             return None;
         }
         topics.add(Topic::ConfigKind(MESH.into()));
-        let mesh = entries.find::<MeshConfig>(MESH);
+        let mesh = state.config_entries.find::<MeshConfig>(MESH);
         Some(Self {
+            has_ipv6: options.wildcard(state).is_ipv6(),
             port: match merged.transparent_proxy.outbound_listener_port {
                 0 => REDIRECTED_PORT,
                 port => port,

@@ -2,37 +2,53 @@
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6},
     ops::RangeInclusive,
     path::PathBuf,
 };
 
-use lictor_api::contract::GRPC_TLS_PORT;
+use lictor_api::{contract::GRPC_TLS_PORT, ip};
 
 use super::{
     ConfigError, is_private,
     runtime::{Listen, RuntimeConfig},
     source::{Ports, Source},
 };
+use crate::machine;
 
 pub(super) fn parse_ip(key: &str, text: &str) -> Result<IpAddr, ConfigError> {
     // COMPAT: Consul's documentation writes IPv6 addresses in brackets, as in `[::]`.
-    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
-    let address = bare.trim().parse();
-    address.map_err(|_| ConfigError::invalid(key, format!("{text:?} is not an IP address")))
+    let address = ip::parse(text.trim());
+    address.ok_or_else(|| ConfigError::invalid(key, format!("{text:?} is not an IP address")))
 }
 
-/// Parses a bind address. The default is loopback with `-dev`, and `0.0.0.0` otherwise.
-pub(super) fn ip(key: &str, text: Option<&str>, dev: bool) -> Result<IpAddr, ConfigError> {
-    match text {
-        Some(text) => parse_ip(key, text),
-        None if dev => Ok(Ipv4Addr::LOCALHOST.into()),
-        None => Ok(Ipv4Addr::UNSPECIFIED.into()),
+/// In a pod with an IPv6 address, makes `0.0.0.0` stand for both families. The chart cannot know the
+/// cluster's family.
+pub(super) fn widen_pod_listeners(source: &mut Source) {
+    let is_pod = source.kubernetes.as_ref().is_some_and(|kubernetes| {
+        kubernetes.enabled != Some(false) && kubernetes.host.as_ref().is_none_or(String::is_empty)
+    });
+    if !is_pod || !source.advertise_addr.as_deref().is_some_and(ip::is_ipv6) {
+        return;
+    }
+    let addresses = &mut source.addresses;
+    // An IPv6 socket for DNS does not accept IPv4.
+    for (address, widened) in [
+        (&mut source.bind_addr, "::"),
+        (&mut addresses.https, "::"),
+        (&mut addresses.grpc_tls, "::"),
+        (&mut addresses.dns, "0.0.0.0 ::"),
+    ] {
+        if address.as_deref() == Some("0.0.0.0") {
+            *address = Some(widened.to_owned());
+        }
     }
 }
 
 /// The addresses at which other agents reach this agent.
 pub(super) struct Advertised {
+    /// The address of server RPC and gossip, whose default follows the advertised family.
+    pub(super) bind: IpAddr,
     pub(super) lan: IpAddr,
     pub(super) wan: IpAddr,
     /// Addresses by tag: the per-family ones such as `lan_ipv4`, plus `tagged_addresses`.
@@ -46,9 +62,11 @@ pub(super) struct Advertised {
 /// cannot accept connections to the advertised one.
 pub(super) fn advertised(
     source: &Source,
-    bind: IpAddr,
+    dev: bool,
     warnings: &mut Vec<String>,
 ) -> Result<Advertised, ConfigError> {
+    let bind = source.bind_addr.as_deref().map(|text| parse_ip("bind_addr", text)).transpose()?;
+    let bind = bind.or(dev.then_some(Ipv4Addr::LOCALHOST.into()));
     let lan = [
         ("advertise_addr", None, &source.advertise_addr),
         ("advertise_addr_ipv4", Some("lan_ipv4"), &source.advertise_addr_ipv4),
@@ -60,19 +78,38 @@ pub(super) fn advertised(
         ("advertise_addr_wan_ipv6", Some("wan_ipv6"), &source.advertise_addr_wan_ipv6),
     ];
     let mut tagged = BTreeMap::new();
-    let lan = match first_configured(lan, &mut tagged)? {
+    let lan = match first_configured(lan, &mut tagged)?.or(bind.filter(|it| !it.is_unspecified())) {
         Some(address) => address,
-        None => detect_address(bind)?,
+        None => {
+            let detected = detect_address(bind, &machine::addresses())?;
+            warnings.extend(join_family_warning(detected, &source.retry_join));
+            detected
+        }
     };
+    let wan = first_configured(wan, &mut tagged)?.unwrap_or(lan);
+    let bind = bind.unwrap_or(match lan.is_ipv6() || wan.is_ipv6() {
+        true => Ipv6Addr::UNSPECIFIED.into(),
+        false => Ipv4Addr::UNSPECIFIED.into(),
+    });
     if bind.is_ipv4() && lan.is_ipv6() {
         warnings.push(format!(
             "other agents cannot reach this agent at advertise_addr {lan}, because bind_addr \
              {bind} accepts only IPv4 connections: set bind_addr to \"::\""
         ));
     }
-    let wan = first_configured(wan, &mut tagged)?.unwrap_or(lan);
     tagged.extend(source.tagged_addresses.clone());
-    Ok(Advertised { lan, wan, tagged })
+    Ok(Advertised { bind, lan, wan, tagged })
+}
+
+/// An IPv6 machine with a Docker bridge also has a private IPv4 address, which is preferred.
+pub(super) fn join_family_warning(detected: IpAddr, join: &[String]) -> Option<String> {
+    let is_ipv6 = |it: &String| ip::is_ipv6(it) || it.parse::<SocketAddrV6>().is_ok();
+    (detected.is_ipv4() && !join.is_empty() && join.iter().all(is_ipv6)).then(|| {
+        format!(
+            "this agent advertises the IPv4 address {detected}, but joins only IPv6 addresses: \
+             set advertise_addr to an address that the other agents can reach"
+        )
+    })
 }
 
 /// Validates all `choices` and returns the first address that is set. Also adds each per-family
@@ -102,31 +139,28 @@ fn first_configured(
     Ok(first)
 }
 
-/// Returns `bind`, or the host's only private IPv4 address if `bind` is unspecified.
-fn detect_address(bind: IpAddr) -> Result<IpAddr, ConfigError> {
-    if !bind.is_unspecified() {
-        return Ok(bind);
-    }
-    let private = nix::ifaddrs::getifaddrs()
-        .into_iter()
-        .flatten()
-        .filter_map(|interface| Some(IpAddr::from(interface.address?.as_sockaddr_in()?.ip())))
-        .filter(is_private)
-        .collect();
-    single_private_address(private)
-}
-
-/// Returns the single distinct address in `private`.
+/// Chooses among the machine's `addresses`: a private IPv4 address, a private IPv6 address, or any
+/// IPv6 address. `wildcard` is the configured bind address.
 ///
 /// # Errors
 /// Fails if there is no address, or if there are several and the operator has to choose.
-pub(super) fn single_private_address(mut private: Vec<IpAddr>) -> Result<IpAddr, ConfigError> {
-    private.sort();
-    private.dedup();
-    match private[..] {
-        [] => Err(ConfigError::NoPrivateAddress),
-        [address] => Ok(address),
-        _ => Err(ConfigError::ManyPrivateAddresses),
+pub(super) fn detect_address(
+    wildcard: Option<IpAddr>,
+    addresses: &[IpAddr],
+) -> Result<IpAddr, ConfigError> {
+    let allows_ipv6 = wildcard.is_none_or(|it| it.is_ipv6());
+    // A machine with only public IPv4 still needs a decision by the operator.
+    let allows_public = allows_ipv6 && (wildcard.is_some() || machine::is_ipv6_only(addresses));
+    let rank = |ip: &IpAddr| match (ip.is_ipv4(), is_private(ip)) {
+        (true, is_private) => is_private.then_some(0),
+        (false, true) => allows_ipv6.then_some(1),
+        (false, false) => allows_public.then_some(2),
+    };
+    let best = addresses.iter().filter_map(rank).min().ok_or(ConfigError::NoPrivateAddress)?;
+    match Vec::from_iter(addresses.iter().copied().filter(|ip| rank(ip) == Some(best))) {
+        found if found.len() == 1 => Ok(found[0]),
+        found if found[0].is_ipv4() => Err(ConfigError::ManyPrivateAddresses),
+        found => Err(ConfigError::ManyIpv6Addresses(found)),
     }
 }
 

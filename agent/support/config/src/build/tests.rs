@@ -427,20 +427,63 @@ fn per_family_addresses_become_tagged_addresses() {
 }
 
 #[test]
-fn detection_requires_exactly_one_private_address() {
-    let ip = |text: &str| text.parse().unwrap();
-    let taken = addresses::single_private_address(vec![ip("10.0.0.2"), ip("10.0.0.2")]).unwrap();
-    assert_eq!(taken, ip("10.0.0.2"));
-    let error =
-        addresses::single_private_address(vec![ip("10.0.0.2"), ip("172.17.0.1")]).unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        "Multiple private IPv4 addresses found. Please configure one with 'bind' and/or 'advertise'."
-    );
-    assert!(matches!(
-        addresses::single_private_address(Vec::new()),
-        Err(ConfigError::NoPrivateAddress)
-    ));
+fn detection_prefers_private_addresses_and_ipv4() {
+    for (bind, own, expected) in [
+        ("", "10.0.0.2 192.0.2.1 fd00::2", "10.0.0.2"),
+        ("::", "10.0.0.2 fd00::2", "10.0.0.2"),
+        ("", "10.0.0.2 172.17.0.1 fd00::2", "Multiple private IPv4 addresses found. Please"),
+        ("", "2001:db8::1 fd00::2", "fd00::2"),
+        ("", "2001:db8::1", "2001:db8::1"),
+        (
+            "",
+            "2001:db8::1 2001:db8::2",
+            "Multiple IPv6 addresses found: [2001:db8::1, 2001:db8::2]",
+        ),
+        ("", "192.0.2.1 2001:db8::1", "No private"),
+        ("::", "192.0.2.1 2001:db8::1", "2001:db8::1"),
+        ("0.0.0.0", "fd00::2", "No private"),
+        ("", "", "No private"),
+    ] {
+        let own = Vec::from_iter(own.split_whitespace().map(|it| it.parse().unwrap()));
+        let found = addresses::detect_address(bind.parse().ok(), &own);
+        let found = found.map_or_else(|error| error.to_string(), |ip| ip.to_string());
+        assert!(found.starts_with(expected), "{bind} {own:?}: {found}");
+    }
+}
+
+#[test]
+fn warns_if_a_detected_ipv4_address_joins_only_ipv6() {
+    for (detected, join, warns) in [
+        ("172.17.0.1", "fd00::1 [fd00::2]:8301", true),
+        ("172.17.0.1", "fd00::1 10.0.0.1", false),
+        ("172.17.0.1", "", false),
+        ("fd00::3", "fd00::1", false),
+    ] {
+        let join = Vec::from_iter(join.split_whitespace().map(str::to_owned));
+        let warning = addresses::join_family_warning(detected.parse().unwrap(), &join);
+        assert_eq!(warning.is_some(), warns, "{detected} {join:?}");
+    }
+}
+
+#[test]
+fn only_defaults_and_pods_follow_the_advertised_family() {
+    let pod = r#""acl": {"enabled": true, "default_policy": "deny"}, "bind_addr": "0.0.0.0",
+        "kubernetes": {"namespace": "a", "operator_service_account": "a/b"}, "server": true,"#;
+    for (settings, advertised, expected) in [
+        ("", "10.0.0.2", ["0.0.0.0", "0.0.0.0"]),
+        ("", "[fd00::2]", ["::", "0.0.0.0"]),
+        ("", "::ffff:10.0.0.2", ["0.0.0.0", "0.0.0.0"]),
+        (pod, "10.0.0.2", ["0.0.0.0", "0.0.0.0"]),
+        (pod, "fd00::2", ["::", "::"]),
+    ] {
+        let text = format!(
+            r#"{{{settings} "advertise_addr": "{advertised}", "data_dir": "data",
+            "addresses": {{"dns": "0.0.0.0"}}}}"#
+        );
+        let config = build(serde_json::from_str(&text).unwrap(), false, Vec::new()).unwrap();
+        let found = [config.bind_addr, config.listen.dns.last().unwrap().ip()];
+        assert_eq!(found.map(|it| it.to_string()), expected, "{text}");
+    }
 }
 
 #[test]

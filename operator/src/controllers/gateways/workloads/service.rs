@@ -10,6 +10,7 @@ use k8s_openapi::{
     api::core::v1::{Service, ServicePort, ServiceSpec},
     apimachinery::pkg::util::intstr::IntOrString,
 };
+use lictor_api::network::Network;
 use lictor_gateway_api::WorkloadSpec;
 use lictor_operator_base::{
     annotations::{self, InvalidValue, Pairs, parse},
@@ -142,7 +143,7 @@ fn read_exposure(settings: &Pairs, defaults: &GatewayApi) -> Result<ServiceSpec,
 fn read_ranges(settings: &Pairs) -> Result<Option<Vec<String>>, InvalidValue> {
     annotations::check_spelling(settings, GATEWAY_SOURCE_RANGES)?;
     let network =
-        |text: &str| text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok();
+        |text: &str| text.parse::<Network>().map(IpNet::from).or_else(|_| text.parse()).ok();
     let read = |text: &str| {
         text.split(',').map(|it| Some(network(it.trim())?.trunc().to_string())).collect()
     };

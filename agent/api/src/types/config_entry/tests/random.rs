@@ -100,7 +100,9 @@ impl Random {
             return self.any();
         }
         let options = match of {
-            Type::Text(_) | Type::Lower(_) | Type::Upper => return self.string(field).into(),
+            Type::Text(_) | Type::Lower(_) | Type::Upper | Type::Host => {
+                return self.string(field).into();
+            }
             Type::OneOf(allowed, _) => return self.pick(allowed).into(),
             Type::Optional(inner) => return self.value(field, inner),
             Type::List(item) => {

@@ -233,6 +233,9 @@ fn reports_agent_problems() {
         "advertises loopback address 127.0.0.1:8301",
         own(|own| own["DebugConfig"]["SerfAdvertiseAddrLAN"] = json!("tcp://127.0.0.1:8301")),
     );
+    assert_fault_is_reported(Verdict::Warning, "c1 advertises [fd00::3]:8301", |facts| {
+        facts.members.as_mut().unwrap().push(from_json(member_json("c1", "fd00::3", 1)));
+    });
     assert_fault_is_reported(Verdict::Broken, "no answer from DNS", |facts| {
         facts.dns.as_mut().unwrap().agent = DnsResult::NoAnswer;
     });

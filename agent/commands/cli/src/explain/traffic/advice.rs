@@ -2,6 +2,7 @@
 
 use lictor_api::{
     failure::{Class, FailureCause},
+    ip,
     traffic::{ABANDONED_REASON, NO_RESPONSE_REASON},
     types::{
         catalog::ServiceKind,
@@ -22,7 +23,7 @@ use crate::{
         },
     },
     explain::{
-        facts::{ConnectionFailure, ExplainFacts},
+        facts::{CatalogEntries, ConnectionFailure, ExplainFacts, host},
         hops::{failure_advice, link_finding, newest_failure},
         remote::in_datacenter,
         routing::all_splits,
@@ -231,6 +232,25 @@ fn envoy_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<
         .then(|| format!("{cause}; then check the logs of {} and its Envoy", row.destination))
 }
 
+/// Applies if no sidecar of the caller has an address in an IP family of the destination.
+fn family_advice(facts: &ExplainFacts, row: &TrafficRow, reason: &str) -> Option<String> {
+    let family = |entries: &CatalogEntries| {
+        let mut families = entries.endpoints.iter().flatten().map(|it| ip::parse(host(it)));
+        let is_ipv6 = families.next()??.is_ipv6();
+        let is_same = families.all(|it| it.is_some_and(|ip| ip.is_ipv6() == is_ipv6));
+        is_same.then_some(if is_ipv6 { "IPv6" } else { "IPv4" })
+    };
+    let (own, other) = (family(&facts.source)?, family(&facts.destination)?);
+    let is_pair = facts.is_source(&row.source) && facts.is_destination(&row.destination);
+    (is_pair && own != other && reason == Class::ConnectFailed.as_str()).then(|| {
+        format!(
+            "{} has {own} addresses, and {} has {other} addresses: give the caller's machine an \
+             {other} route to them, and check that no firewall blocks it",
+            row.source, row.destination
+        )
+    })
+}
+
 fn outside_mesh_advice(row: &TrafficRow, reason: &str) -> Option<String> {
     let object = parse_service_host(&row.destination).filter(|_| row.is_outside_mesh)?;
     Some(match Class::parse(reason) {
@@ -250,7 +270,8 @@ fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, cause: Failur
     let (service, target) = (&row.destination, describe_subset(&row.destination, &row.subset));
     let advice = outside_mesh_advice(row, reason)
         .or_else(|| gateway_advice(facts, row, reason))
-        .or_else(|| envoy_advice(facts, row, reason));
+        .or_else(|| envoy_advice(facts, row, reason))
+        .or_else(|| family_advice(facts, row, reason));
     if let Some(advice) = advice {
         return advice;
     }

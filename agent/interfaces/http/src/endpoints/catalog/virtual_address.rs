@@ -3,8 +3,6 @@
 //! Transparent proxies route these addresses to the service, in addition to its automatic virtual
 //! IP. A typical example is the cluster IP of a Kubernetes Service.
 
-use std::net::IpAddr;
-
 use lictor_core::{
     acl::Access,
     fsm::{self, Command, VirtualAddressCommand},
@@ -34,10 +32,8 @@ pub(crate) async fn assign_addresses(cx: Context, request: Request) -> Result<Re
         return Err(HttpError::TooManyAddresses(MAX_ADDRESSES));
     }
     // COMPAT: IPv6 addresses are accepted too, whereas Consul only accepts IPv4 addresses.
-    let parse = |text: String| match text.parse::<IpAddr>() {
-        Ok(address) => Ok(address.to_canonical()),
-        Err(_) => Err(HttpError::InvalidIpAddress(text)),
-    };
+    let parse =
+        |text: String| lictor_api::ip::parse(&text).ok_or(HttpError::InvalidIpAddress(text));
     let addresses = manual_vips.into_iter().map(parse).collect::<Result<Vec<_>, _>>()?;
     let command = VirtualAddressCommand::new(service, addresses);
     let is_already_applied = command.is_already_applied(&*cx.current().await?);

@@ -27,6 +27,7 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
     let datacenter = cx.agent.config.load().datacenter.clone();
     require_datacenter(&registration.datacenter, &datacenter)?;
     registration.datacenter = datacenter;
+    lictor_api::ip::normalize(&mut registration.address);
     if let Some(service) = &mut registration.service {
         complete_service(service)?;
     }
@@ -95,6 +96,9 @@ pub(crate) fn complete_service(service: &mut NodeService) -> Result<(), HttpErro
     if service.service.is_empty() {
         return Err(HttpError::ServiceIdWithoutName);
     }
+    lictor_api::ip::normalize(&mut service.address);
+    service.tagged_addresses.values_mut().for_each(|it| lictor_api::ip::normalize(&mut it.address));
+    service.proxy.normalize_addresses();
     let is_proxy = service.kind == ServiceKind::ConnectProxy;
     if is_proxy && service.proxy.destination_service_name.is_empty() {
         return Err(HttpError::MissingProxyDestination);

@@ -89,7 +89,7 @@ fn request_needs_a_valid_host() {
 
 #[test]
 fn only_listed_networks_are_trusted() {
-    let listed = trust(2, &["10.0.0.0/8", "192.0.2.1", "2001:db8::/32"]).unwrap();
+    let listed = trust(2, &["10.0.0.0/8", "::ffff:192.0.2.1", "[2001:db8::]/32"]).unwrap();
     for (address, hops) in [
         ("10.255.0.1", 2),
         ("::ffff:10.0.0.1", 2),

@@ -25,11 +25,11 @@ fn destination_addresses_are_ip_addresses_or_host_names() {
     let defaults = |address: &str| {
         entry("service-defaults", json!({"Destination": {"Addresses": [address], "Port": 443}}))
     };
-    for address in ["", "db.example:443", "[2001:db8::1]", "192.0.2.256", "a..example"] {
+    for address in ["", "db.example:443", "[2001:db8::1]:443", "192.0.2.256", "a..example"] {
         let path = format!("Destination.Addresses[0] {address:?}");
         assert_rejected(&defaults(address), &path, "Destination.Port");
     }
-    for address in ["db", "DB.example.", "192.0.2.1", "2001:db8::1"] {
+    for address in ["db", "DB.example.", "192.0.2.1", "2001:db8::1", "[2001:db8::1]"] {
         assert_accepted(&defaults(address));
     }
 }

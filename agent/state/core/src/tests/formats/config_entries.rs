@@ -24,7 +24,7 @@ const SAMPLE_RAFT_INDEX: u64 = 7;
 fn sample_value(name: &str, of: &Type) -> Value {
     match of {
         Type::Text(_) if name == "Action" => "allow".into(),
-        Type::Text(_) => name.into(),
+        Type::Text(_) | Type::Host => name.into(),
         Type::Lower(_) => name.to_lowercase().into(),
         Type::Upper => name.to_uppercase().into(),
         Type::OneOf(allowed, _) => allowed[0].into(),

@@ -24,17 +24,25 @@ const ANY_IPV6: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 
 /// Returns the addresses of an ingress gateway or an API gateway, sorted. The ports in the
 /// registration are unused, because each listener has its own.
-pub(super) fn listen_addresses(registered: &NodeService, config: OpaqueConfig<'_>) -> Vec<String> {
-    let sockets = registered_sockets(registered, config).into_iter();
+pub(super) fn listen_addresses(
+    registered: &NodeService,
+    config: OpaqueConfig<'_>,
+    wildcard: IpAddr,
+) -> Vec<String> {
+    let sockets = registered_sockets(registered, config, wildcard).into_iter();
     let sockets = without_overlaps(sockets.map(|it| SocketAddr::new(it.ip(), 0)).collect());
     sockets.iter().map(|socket| socket.ip().to_string()).collect()
 }
 
 /// Returns the `IP:PORT` of each socket of a terminating gateway or a mesh gateway, sorted.
-pub(super) fn listen_sockets(registered: &NodeService, config: OpaqueConfig<'_>) -> Vec<String> {
+pub(super) fn listen_sockets(
+    registered: &NodeService,
+    config: OpaqueConfig<'_>,
+    wildcard: IpAddr,
+) -> Vec<String> {
     let mut sockets = match is_pod(registered) {
         true => BTreeSet::from([SocketAddr::new(ANY_IPV6, registered.port)]),
-        false => registered_sockets(registered, config),
+        false => registered_sockets(registered, config, wildcard),
     };
     sockets.retain(|socket| socket.port() != 0);
     without_overlaps(sockets).iter().map(SocketAddr::to_string).collect()
@@ -44,10 +52,14 @@ pub(super) fn is_pod(registered: &NodeService) -> bool {
     registered.meta.contains_key(META_POD_UID)
 }
 
-fn registered_sockets(registered: &NodeService, config: OpaqueConfig<'_>) -> BTreeSet<SocketAddr> {
+fn registered_sockets(
+    registered: &NodeService,
+    config: OpaqueConfig<'_>,
+    wildcard: IpAddr,
+) -> BTreeSet<SocketAddr> {
     let socket = |address: &str, port: u16| {
         Some(SocketAddr::new(
-            parse_address(address)?,
+            parse_address(address, wildcard)?,
             if port == 0 { registered.port } else { port },
         ))
     };
@@ -89,10 +101,10 @@ pub(super) fn pod_addresses() -> Vec<String> {
     vec![ANY_IPV6.to_string()]
 }
 
-fn parse_address(text: &str) -> Option<IpAddr> {
+fn parse_address(text: &str, wildcard: IpAddr) -> Option<IpAddr> {
     match text {
-        "" => Some(ANY_IPV4),
+        "" => Some(wildcard),
         "localhost" => Some(Ipv4Addr::LOCALHOST.into()),
-        _ => text.trim_matches(['[', ']']).parse().ok(),
+        _ => lictor_api::ip::parse(text),
     }
 }

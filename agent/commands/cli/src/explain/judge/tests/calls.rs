@@ -90,6 +90,19 @@ fn failure_quotes_the_destination_sidecar_and_suggests_the_protocol() {
 }
 
 #[test]
+fn failed_connections_between_ip_families_name_both() {
+    let mut facts = healthy_facts();
+    observe(&mut facts, healthy_split(), &[row("web", "connect_failed", 100)]);
+    let advice = |facts: &ExplainFacts| {
+        evaluate_facts(facts).into_iter().any(|it| it.mend.contains("db has IPv6 addresses"))
+    };
+    assert!(!advice(&facts));
+    let sidecar = &mut facts.destination.endpoints.as_mut().unwrap()[0].service;
+    "fd00::2".clone_into(&mut std::sync::Arc::make_mut(sidecar).address);
+    assert!(advice(&facts));
+}
+
+#[test]
 fn failures_that_the_configuration_has_fixed_count_only_if_they_continue() {
     for reason in ["denied", "no_endpoints"] {
         let mut facts = healthy_facts();
