@@ -3,6 +3,7 @@
 # of our own are in bench-pump.sh. A pair of relays without TLS shows what the kernel takes of it.
 #   bulk, streams   iperf3, one stream and four
 #   small           wrk, 32 kept connections to a server of 11-byte answers, passed through as TCP
+# PEERS=IPv6 compares with the same sidecars whose mTLS connection uses IPv6.
 # Keys are agreed on by X25519, as the others do; LICTOR_POST_QUANTUM=true has the sidecars do what they do by default.
 export LICTOR_POST_QUANTUM=${LICTOR_POST_QUANTUM:-false}
 certificates() {
@@ -75,11 +76,12 @@ find_envoy() {
 spiffe_id() { echo "spiffe://$TRUST/ns/default/dc/dc1/svc/$1"; }
 sidecars() { # BINARIES APP-PORT OUT-PORT IN-PORT ENDPOINT...
   local endpoints=("${@:5}")
-  spawn "$1/lictor-sidecar" static --log-level error --listen "127.0.0.1:$4" --app "127.0.0.1:$2" --cert api.pem --key api.key --ca ca.pem
+  spawn "$1/lictor-sidecar" static --log-level error --listen "${mesh_host:-127.0.0.1}:$4" --app "127.0.0.1:$2" --cert api.pem --key api.key --ca ca.pem
   spawn "$1/lictor-sidecar" static --log-level error --listen "127.0.0.1:$3" "${endpoints[@]/#/--endpoint=}" --spiffe-id "$(spiffe_id api)" --cert web.pem --key web.key --ca ca.pem
 }
 # pair_NAME APP-PORT OUT-PORT IN-PORT ENDPOINT... starts the proxy beside the application, then the one beside the client.
 pair_ours() { sidecars "$BIN" "$@"; }
+pair_IPv6() { local mesh_host='[::1]'; sidecars "$BIN" "$1" "$2" "$3" "$mesh_host:$3" "${@:5}"; }
 pair_before() { sidecars "$BEFORE" "$@"; }
 pair_Envoy() {
   envoy_config "$3" in api "$(spiffe_id web)" "127.0.0.1:$1" > "$3.yaml"; envoy_config "$2" out web "$(spiffe_id api)" "${@:4}" > "$2.yaml"
@@ -159,6 +161,9 @@ bench_sidecar() {
   done
   if [ -n "${BEFORE:-}" ]; then
     peers=(before)
+  elif [ -n "${PEERS:-}" ]; then
+    [ "$PEERS" = IPv6 ] || refuse "PEERS is '$PEERS'; use IPv6, or unset it"
+    peers=(IPv6)
   elif command -v haproxy > /dev/null; then
     peers+=(HAProxy)
   else

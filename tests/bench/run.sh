@@ -47,7 +47,7 @@ check_programs "$@"
 # In a network of its own: the host's congestion control decides what loopback carries (bbr paces it), and ports are free.
 if [ -z "${IN_NETWORK:-}" ]; then
   [ -z "${BEFORE:-}" ] || BEFORE=$(realpath "$BEFORE")
-  [[ " $* " != *" sidecar "* || -n "${BEFORE:-}" ]] || find_envoy
+  [[ " $* " != *" sidecar "* || -n "${BEFORE:-}${PEERS:-}" ]] || find_envoy
   [[ " $* " != *" http "* || ${PAIRS:-${BEFORE:+before}} = before || ${PAIRS:-Envoy} != *Envoy* ]] || find_envoy
   [[ " $* " != *[\ -]"gateway "* || ${GATEWAYS:-Envoy} != *Envoy* ]] || find_envoy
   [[ " $* " != *" template "* ]] || find_consul_template

@@ -3,13 +3,13 @@
 
 use std::{
     collections::BTreeMap,
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     path::Path,
     process::Command,
     time::{Duration, Instant},
 };
 
-use harness::{Machine, Network, binary::binary, deadline, wait::pause};
+use harness::{Family, Machine, Network, binary::binary, deadline, wait::pause};
 use http::Method;
 use lictor_api::types::{
     config_entry::{SERVICE_DEFAULTS, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER},
@@ -39,12 +39,12 @@ impl Federation {
     /// Starts both datacenters with `program`, and waits until the secondary accepts the primary's
     /// management token.
     pub(crate) fn start(program: &Path) -> Self {
-        Self::start_with(program, |_| ())
+        Self::start_with(program, Family::Ipv4, |_| ())
     }
 
     /// Like [`Self::start`]. `prepare` can add files to each server.
-    pub(crate) fn start_with(program: &Path, prepare: fn(&Machine)) -> Self {
-        let network = Network::new();
+    pub(crate) fn start_with(program: &Path, family: Family, prepare: fn(&Machine)) -> Self {
+        let network = Network::with_family(family);
         create_tls_files(&network, &["ca", "create"]);
         let mut primary = Datacenter::prepare(&network, 1);
         let mut secondary = Datacenter::prepare(&network, 2);
@@ -124,9 +124,9 @@ impl Datacenter {
         let shared = prepare_agents(network, number, "server");
         let role = json!({
             "server": true, "bootstrap_expect": SERVERS,
-            "retry_join_wan": server_addresses(1), "retry_interval_wan": "1s",
+            "retry_join_wan": server_ips(network, 1), "retry_interval_wan": "1s",
             "autopilot": {"server_stabilization_time": "2s"},
-            "addresses": {"grpc_tls": "0.0.0.0"},
+            "addresses": {"grpc_tls": network.family().wildcard()},
         });
         let mut servers = Vec::new();
         for (position, address) in server_addresses(number).into_iter().enumerate() {
@@ -176,7 +176,7 @@ impl Datacenter {
     /// Waits for a leader and returns its position in `servers`.
     pub(crate) fn leader(&self) -> usize {
         let leads = |server: &Machine| {
-            server.get_json("/v1/status/leader") == format!("{}:8300", server.address())
+            server.get_json("/v1/status/leader") == server.socket(8300).to_string()
         };
         wait_for("a leader", || {
             self.servers.iter().position(leads).ok_or_else(|| "no server leads".to_owned())
@@ -220,6 +220,10 @@ fn server_addresses(datacenter: u8) -> Vec<Ipv4Addr> {
     (1..=SERVERS).map(|server| Ipv4Addr::new(10, 0, 0, 10 * datacenter + server)).collect()
 }
 
+fn server_ips(network: &Network, datacenter: u8) -> Vec<IpAddr> {
+    server_addresses(datacenter).into_iter().map(|it| network.family().address(it)).collect()
+}
+
 /// Creates the certificate for one role in `dcNUMBER`, and returns the settings that servers and
 /// clients share. `role` is `server` or `client`.
 fn prepare_agents(network: &Network, number: u8, role: &str) -> Value {
@@ -235,7 +239,7 @@ fn prepare_agents(network: &Network, number: u8, role: &str) -> Value {
     });
     json!({
         "datacenter": name, "primary_datacenter": "dc1",
-        "retry_join": server_addresses(number), "retry_interval": "1s",
+        "retry_join": server_ips(network, number), "retry_interval": "1s",
         "performance": {"raft_multiplier": 1},
         "encrypt": format!("{}=", "A".repeat(43)),
         "tls": {"defaults": files, "internal_rpc": checks},
@@ -245,7 +249,7 @@ fn prepare_agents(network: &Network, number: u8, role: &str) -> Value {
 
 fn configure(machine: &mut Machine, shared: &Value) {
     machine.write_config("shared.json", shared);
-    machine.write_config("address.json", &json!({"bind_addr": machine.address()}));
+    machine.write_config("address.json", &json!({"bind_addr": machine.ip()}));
     machine.use_token(MANAGEMENT_TOKEN);
 }
 

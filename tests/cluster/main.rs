@@ -17,6 +17,7 @@ mod gateways;
 mod history;
 mod host;
 mod identity;
+mod ip_families;
 mod join_tokens;
 mod leases;
 mod linearizable;

@@ -37,6 +37,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use harness::Family;
+
 use self::{
     fixed_seeds::{FIXED_SEEDS, HIDDEN_FAULTS, OPERATIONS_PER_SEED, ROUTINE_WORK},
     operations::Operation,
@@ -58,7 +60,8 @@ fn traffic_agrees_with_the_model() {
         let profile = (seed % 2 == 1).then_some(Operation::SetStrict(true));
         let operations =
             [profile.as_slice(), &[Operation::Intrude], &sequence::generate(seed, count)];
-        check(&format!("seed {seed}"), &operations.concat(), shorten_for);
+        let family = if seed % 4 < 2 { Family::Ipv4 } else { Family::Ipv6 };
+        check(&format!("seed {seed}"), family, &operations.concat(), shorten_for);
     };
     let seeds = settings::read("LICTOR_MODEL_SEEDS", |text| {
         let seeds = text.split(',').map(|seed| seed.trim().parse::<u64>());
@@ -68,16 +71,26 @@ fn traffic_agrees_with_the_model() {
         let unreadable = |error| format!("use the absolute path of a readable file: {error}");
         sequence::parse(&fs::read_to_string(path).map_err(unreadable)?)
     });
+    let family = settings::read("LICTOR_MODEL_FAMILY", |text| match &*text.to_lowercase() {
+        "ipv4" => Ok(Family::Ipv4),
+        "ipv6" => Ok(Family::Ipv6),
+        _ => Err("use ipv4 or ipv6".into()),
+    });
+    assert!(
+        family.is_none() || seeds.is_none(),
+        "unset LICTOR_MODEL_FAMILY: a seed has its family"
+    );
+    let family = family.unwrap_or(Family::Ipv4);
     match (seeds, replay, minutes("LICTOR_MODEL_MINUTES")) {
         (Some(seeds), None, None) => seeds.into_iter().for_each(check_seed),
-        (None, Some(operations), None) => check("the replay", &operations, shorten_for),
+        (None, Some(operations), None) => check("the replay", family, &operations, shorten_for),
         (None, None, duration) => {
             let is_full_run = env::var_os("LICTOR_TEST_FULL").is_some();
             if is_full_run || duration.is_none() {
-                check("routine work", &ROUTINE_WORK, shorten_for);
+                check("routine work", family, &ROUTINE_WORK, shorten_for);
             }
             if is_full_run {
-                check("the hidden faults", &HIDDEN_FAULTS, shorten_for);
+                check("the hidden faults", family, &HIDDEN_FAULTS, shorten_for);
                 FIXED_SEEDS.into_iter().for_each(check_seed);
             }
             let started = Instant::now();
@@ -93,29 +106,30 @@ fn minutes(variable: &str) -> Option<Duration> {
     env::var_os(variable).map(|_| Duration::from_secs(60 * settings::count(variable, 0) as u64))
 }
 
-fn check(name: &str, operations: &[Operation], shorten_for: Option<Duration>) {
-    let Err(mut failure) = run_on_new_mesh(name, operations) else { return };
+fn check(name: &str, family: Family, operations: &[Operation], shorten_for: Option<Duration>) {
+    let Err(mut failure) = run_on_new_mesh(name, family, operations) else { return };
     let mut operations = operations[..failure.performed].to_vec();
     if let Some(limit) = shorten_for {
         println!("{name} failed: {}", failure.problem);
         let started = Instant::now();
         operations = sequence::shorten(operations, |candidate| {
             let has_time = started.elapsed() < limit;
-            failure = has_time.then(|| run_on_new_mesh("a shorter list", candidate))?.err()?;
+            failure =
+                has_time.then(|| run_on_new_mesh("a shorter list", family, candidate))?.err()?;
             Some(failure.performed)
         });
     }
     panic!(
-        "{name} failed: {}\nTo repeat it, save these lines and name the file in \
-         LICTOR_MODEL_REPLAY:\n{}\n",
+        "{name} failed: {}\nTo repeat it, set LICTOR_MODEL_FAMILY={family:?}, save these lines and \
+         name the file in LICTOR_MODEL_REPLAY:\n{}\n",
         failure.problem,
         sequence::print(&operations)
     );
 }
 
-fn run_on_new_mesh(name: &str, operations: &[Operation]) -> Result<(), Failure> {
-    println!("{name}: {} operations", operations.len());
-    let (mut run, mut performed) = (Run::start(), 0);
+fn run_on_new_mesh(name: &str, family: Family, operations: &[Operation]) -> Result<(), Failure> {
+    println!("{name}: {} operations on {family:?}", operations.len());
+    let (mut run, mut performed) = (Run::start(family), 0);
     // The harness panics if an agent rejects an operation. That failure needs its list too.
     let result = catch_unwind(AssertUnwindSafe(|| {
         run.wait_until_ready()?;

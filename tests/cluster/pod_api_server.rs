@@ -3,13 +3,14 @@
 
 use std::{
     fs,
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::{Arc, LazyLock},
 };
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use harness::Family;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -24,11 +25,13 @@ pub(crate) const NAMESPACE: &str = "prod";
 /// Also the pod's UID and ServiceAccount.
 pub(crate) const POD_NAME: &str = "cart";
 /// In the mesh model, the primary's caller machine, which no fault cuts off.
-pub(crate) const MODEL_ADDRESS: &str = "10.0.0.14";
+pub(crate) const MODEL_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 14);
 const AUDIENCE: &str = "lictor";
 
 static CERTIFICATE: LazyLock<CertifiedKey<KeyPair>> = LazyLock::new(|| {
-    rcgen::generate_simple_self_signed([MODEL_ADDRESS, "127.0.0.1"].map(str::to_owned)).unwrap()
+    let addresses =
+        [MODEL_ADDRESS.into(), Family::Ipv6.address(MODEL_ADDRESS), Ipv4Addr::LOCALHOST.into()];
+    rcgen::generate_simple_self_signed(addresses.map(|it| it.to_string())).unwrap()
 });
 
 /// Returns an unsigned token with the claims that a server checks before its review.

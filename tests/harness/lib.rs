@@ -9,6 +9,7 @@ pub mod binary;
 pub mod certificate;
 mod cgroup;
 pub mod deadline;
+mod family;
 pub mod fault;
 pub mod fetch;
 pub mod local;
@@ -25,6 +26,7 @@ pub mod vault;
 pub mod wait;
 
 pub use agent::Agent;
+pub use family::Family;
 pub use machine::Machine;
 pub use network::Network;
 pub use process::Process;

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::{Ipv4Addr, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
     os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
@@ -23,6 +23,7 @@ use crate::{
     binary::binary,
     cgroup::Cgroup,
     deadline,
+    family::Family,
     local::Local,
     network::{Namespace, Port, enter},
     process::Process,
@@ -41,6 +42,7 @@ pub struct Machine {
     cgroup: Option<Arc<Cgroup>>,
     name: String,
     address: Ipv4Addr,
+    family: Family,
     dir: PathBuf,
     path: String,
     arguments: Vec<String>,
@@ -56,6 +58,7 @@ impl Machine {
     pub(crate) fn new(
         name: &str,
         address: Ipv4Addr,
+        family: Family,
         namespace: Namespace,
         port: Port,
         dir: PathBuf,
@@ -70,7 +73,7 @@ impl Machine {
             .on_thread_start(move || enter(&inside))
             .build()
             .expect("a runtime can be created");
-        let probe = bind_probe_socket(&namespace, address);
+        let probe = bind_probe_socket(&namespace, family.address(address));
         let bin = dir.join("bin");
         let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
         let machine = Self {
@@ -78,6 +81,7 @@ impl Machine {
             cgroup: Cgroup::v2_with_limits(&format!("{}-agent", namespace.name())).map(Arc::new),
             name: name.to_owned(),
             address,
+            family,
             dir,
             path,
             arguments: Vec::new(),
@@ -97,8 +101,21 @@ impl Machine {
         &self.name
     }
 
+    /// In an IPv6 network, this is only the number from which [`Self::ip`] is derived.
     pub fn address(&self) -> Ipv4Addr {
         self.address
+    }
+
+    pub fn ip(&self) -> IpAddr {
+        self.family.address(self.address)
+    }
+
+    pub fn socket(&self, port: u16) -> SocketAddr {
+        SocketAddr::new(self.ip(), port)
+    }
+
+    pub fn family(&self) -> Family {
+        self.family
     }
 
     pub fn namespace(&self) -> &Namespace {
@@ -146,16 +163,16 @@ impl Machine {
     /// Replaces the machine's IP address, which breaks its open connections.
     pub fn change_address(&mut self, address: Ipv4Addr) {
         self.namespace.ip(&["addr", "flush", "dev", "eth0"]);
-        self.namespace.ip(&["addr", "add", &format!("{address}/24"), "dev", "eth0"]);
-        self.probe = bind_probe_socket(&self.namespace, address);
+        self.namespace.ip(&["addr", "add", &self.family.network(address, 24), "dev", "eth0"]);
         self.address = address;
+        self.probe = bind_probe_socket(&self.namespace, self.ip());
     }
 
     /// Rewrites the machine's `/etc/hosts` in place, so that a running agent sees the change.
     pub fn write_hosts<'a>(&self, hosts: impl IntoIterator<Item = (Ipv4Addr, &'a str)>) {
         let mut text = "127.0.0.1 localhost\n".to_owned();
         for (address, name) in hosts {
-            text.push_str(&format!("{address} {name}\n"));
+            text.push_str(&format!("{} {name}\n", self.family.address(address)));
         }
         fs::write(self.namespace.etc().join("hosts"), text).expect("/etc is writable for root");
     }
@@ -164,6 +181,7 @@ impl Machine {
     pub fn add_host(&self, address: Ipv4Addr, name: &str) {
         let path = self.namespace.etc().join("hosts");
         let text = fs::read_to_string(&path).expect("the machine has a hosts file");
+        let address = self.family.address(address);
         fs::write(path, format!("{text}{address} {name}\n")).expect("/etc is writable for root");
     }
 
@@ -365,7 +383,7 @@ fn agent_client(token: Token) -> Client {
     Client::new(config).expect("the address is valid")
 }
 
-fn bind_probe_socket(namespace: &Namespace, address: Ipv4Addr) -> UdpSocket {
+fn bind_probe_socket(namespace: &Namespace, address: IpAddr) -> UdpSocket {
     let probe = namespace.inside(|| UdpSocket::bind((address, 9)).expect("the port is free"));
     probe.set_nonblocking(true).expect("a socket can be set");
     // The receive buffer must hold all datagrams that are sent to verify one network fault, in case

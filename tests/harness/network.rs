@@ -19,7 +19,7 @@ use nix::sched::{CloneFlags, setns};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tempfile::TempDir;
 
-use crate::{machine::Machine, sandbox, tools};
+use crate::{family::Family, machine::Machine, sandbox, tools};
 
 /// Directory in which `ip netns` keeps its namespaces.
 const NAMESPACES_DIR: &str = "/run/netns";
@@ -106,6 +106,7 @@ pub struct Port {
 #[derive(Debug)]
 pub struct Network {
     hub: Namespace,
+    family: Family,
     dir: TempDir,
     machines: AtomicUsize,
     _guard: HostGuard,
@@ -125,6 +126,10 @@ impl Network {
         Self::with_host_guard((Some(HOST_LOCK.read()), None))
     }
 
+    pub fn with_family(family: Family) -> Self {
+        Self { family, ..Self::new() }
+    }
+
     /// Like [`Network::new`], but waits until no other network exists and blocks new ones until
     /// dropped.
     pub fn alone() -> Self {
@@ -140,7 +145,11 @@ impl Network {
         hub.ip(&["link", "add", "switch", "type", "bridge"]);
         hub.ip(&["link", "set", "switch", "up"]);
         let dir = tempfile::tempdir().expect("a temporary directory can be created");
-        Self { hub, dir, machines: AtomicUsize::new(0), _guard: guard }
+        Self { hub, family: Family::Ipv4, dir, machines: AtomicUsize::new(0), _guard: guard }
+    }
+
+    pub fn family(&self) -> Family {
+        self.family
     }
 
     /// Returns the directory that contains the machines' directories.
@@ -166,19 +175,26 @@ impl Network {
             &namespace.name,
         ]);
         self.hub.ip(&["link", "set", &port, "master", "switch", "up"]);
+        if self.family == Family::Ipv6 {
+            // An address is then usable at once, and no redirect leads past a test's router.
+            for key in ["accept_dad", "accept_redirects"] {
+                let path = format!("/proc/sys/net/ipv6/conf/eth0/{key}");
+                namespace.inside(|| fs::write(path, "0")).expect("the kernel has IPv6");
+            }
+        }
         namespace.ip(&["link", "set", "eth0", "up"]);
-        namespace.ip(&["addr", "add", &format!("{address}/24"), "dev", "eth0"]);
+        namespace.ip(&["addr", "add", &self.family.network(address, 24), "dev", "eth0"]);
         fs::create_dir_all(namespace.etc()).expect("/etc is writable for root");
         let write = |file: &str, text: &str| {
             fs::write(namespace.etc().join(file), text).expect("/etc is writable for root");
         };
-        write("hosts", &format!("127.0.0.1 localhost\n{address} {name}\n"));
+        write("hosts", &format!("127.0.0.1 localhost\n{} {name}\n", self.family.address(address)));
         // No resolver listens on this address, so lookups of names that are not in `/etc/hosts`
         // fail immediately.
         write("resolv.conf", "nameserver 127.0.0.1\n");
         let dir = self.dir.path().join(format!("{number}-{name}"));
         let port = Port { switch: hub.clone(), device: port };
-        Machine::new(name, address, namespace, port, dir)
+        Machine::new(name, address, self.family, namespace, port, dir)
     }
 }
 

@@ -14,6 +14,7 @@ IP=$(cat "$D/address")
 SERVICES=10.96.0.0/16 PODS1=10.244.0.0/17 PODS2=10.244.128.0/17
 GATEWAY2=${IP%.*}.5 IP2=${IP%.*}.6   # the two ends of the link between the nodes
 export CLUSTER_DIR=$D CLUSTER_PODS=10.244.0.0/16 CLUSTER_DNS=10.96.0.10
+NODE1=$IP NODE2=$IP2 FAMILY=${LICTOR_IP_FAMILY:-ipv4}
 export PATH=$B:$PATH KUBECONFIG=$D/admin.kubeconfig
 cd "$D"
 
@@ -37,12 +38,23 @@ addr add $IP2/30 dev eth0
 link set eth0 up
 route add default via $GATEWAY2
 IP
+# The nodes keep their IPv4 addresses for the host's kubectl. Kubernetes knows only those in NODE1 and NODE2.
+if [ "$FAMILY" != ipv4 ]; then
+  ip addr add fd00:18::1/64 dev node2 nodad
+  ip -n node2 addr add fd00:18::2/64 dev eth0 nodad
+  ip -n node2 route add default via fd00:18::1
+  ip route add fd00:244:0:2::/64 via fd00:18::2
+  ip route add fd00:96::/112 dev node2
+  [ "$FAMILY" = dual ] || NODE1='' NODE2='' PODS1='' PODS2='' SERVICES='' CLUSTER_PODS='' CLUSTER_DNS=fd00:96::10
+  NODE1+=${NODE1:+,}fd00:18::1 NODE2+=${NODE2:+,}fd00:18::2 SERVICES+=${SERVICES:+,}fd00:96::/112
+  PODS1+=${PODS1:+,}fd00:244:0:1::/64 PODS2+=${PODS2:+,}fd00:244:0:2::/64 CLUSTER_PODS+=${CLUSTER_PODS:+,}fd00:244::/48
+fi
 mkdir -p node2/{log,run}
 # The taint keeps all pods on node1, unless they tolerate it.
 part node2 nsenter --net=/run/netns/node2 unshare --mount \
   bash -ec 'source "$0"; hide_system_directories; exec "$@"' "$here/daemons.sh" \
-  "$here/worker.sh" node2 "$D/node2" "$IP2" $PODS2 "$CGROUP-node2" zone2 lictor.dev/test=node2:NoSchedule
-part node1 "$here/worker.sh" node1 "$D" "$IP" $PODS1 "$CGROUP" zone1
+  "$here/worker.sh" node2 "$D/node2" "$NODE2" "$PODS2" "$CGROUP-node2" zone2 lictor.dev/test=node2:NoSchedule
+part node1 "$here/worker.sh" node1 "$D" "$NODE1" "$PODS1" "$CGROUP" zone1
 
 # --- certificates and kubeconfigs
 certificate() { # name subject [subjectAltName]
@@ -59,9 +71,9 @@ kubeconfig() { # name
   kubectl --kubeconfig "$1.kubeconfig" config use-context c
 }
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -subj /CN=kube-ca -keyout pki/ca.key -out pki/ca.crt 2>/dev/null
-certificate apiserver /CN=kube-apiserver "DNS:kubernetes,DNS:kubernetes.default,DNS:kubernetes.default.svc,IP:127.0.0.1,IP:10.96.0.1,IP:$IP"
-certificate node1 /O=system:nodes/CN=system:node:node1 "DNS:node1,IP:$IP"
-certificate node2 /O=system:nodes/CN=system:node:node2 "DNS:node2,IP:$IP2"
+certificate apiserver /CN=kube-apiserver "DNS:kubernetes,DNS:kubernetes.default,DNS:kubernetes.default.svc,IP:127.0.0.1,IP:10.96.0.1,IP:fd00:96::1,IP:fd00:18::1,IP:$IP"
+certificate node1 /O=system:nodes/CN=system:node:node1 "DNS:node1,IP:$IP,IP:fd00:18::1"
+certificate node2 /O=system:nodes/CN=system:node:node2 "DNS:node2,IP:$IP2,IP:fd00:18::2"
 certificate admin /O=system:masters/CN=admin
 certificate controllers /CN=system:kube-controller-manager
 certificate scheduler /CN=system:kube-scheduler
@@ -82,13 +94,13 @@ rules:
   - {level: None}
 YAML
 part etcd etcd --data-dir "$D/etcd" --log-level warn
-part apiserver kube-apiserver --etcd-servers=http://127.0.0.1:2379 --service-cluster-ip-range=$SERVICES --allow-privileged \
+part apiserver kube-apiserver --etcd-servers=http://127.0.0.1:2379 --service-cluster-ip-range="$SERVICES" --allow-privileged \
   --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction --client-ca-file=pki/ca.crt \
   --tls-cert-file=pki/apiserver.crt --tls-private-key-file=pki/apiserver.key \
   --service-account-issuer=https://kubernetes.default.svc \
   --service-account-key-file=pki/accounts.pub --service-account-signing-key-file=pki/accounts.key \
   --audit-policy-file=audit.yaml --audit-log-path=log/audit.log \
-  --advertise-address="$IP" --kubelet-preferred-address-types=InternalIP --kubelet-certificate-authority=pki/ca.crt \
+  --advertise-address="${NODE1%,*}" --kubelet-preferred-address-types=InternalIP --kubelet-certificate-authority=pki/ca.crt \
   --kubelet-client-certificate=pki/admin.crt --kubelet-client-key=pki/admin.key
 
 # --- the images, while the API server starts
@@ -109,7 +121,8 @@ touch control-plane-ready
 
 # --- what every cluster has: cluster DNS, and a default class of volumes
 mkdir -m 0777 -p volumes/{0..9}
-kubectl apply -f "$here/cluster-dns.yaml" -f - <<YAML
+sed "s/clusterIP: .*/clusterIP: '$CLUSTER_DNS'/" "$here/cluster-dns.yaml" > cluster-dns.yaml
+kubectl apply -f cluster-dns.yaml -f - <<YAML
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata: {name: standard, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}

@@ -1,14 +1,15 @@
 #!/bin/bash
 # Runs containerd, kubelet and kube-proxy of one node, in that node's network and mount namespaces.
 #
-# usage: worker.sh NAME DIR ADDRESS SUBNET CGROUP ZONE [TAINT]     (started by node.sh only)
+# usage: worker.sh NAME DIR ADDRESSES SUBNETS CGROUP ZONE [TAINT]     (started by node.sh only)
 #
-# DIR holds the node's state, SUBNET is its range of pod addresses, and TAINT has the form KEY=VALUE:EFFECT.
+# DIR holds the node's state, and TAINT has the form KEY=VALUE:EFFECT. ADDRESSES and SUBNETS, the ranges of pod
+# addresses, have one item for each IP family, separated by a comma.
 # node.sh exports CLUSTER_DIR, CLUSTER_PODS and CLUSTER_DNS.
 set -euo pipefail
 # shellcheck source=tests/kubernetes/daemons.sh
 source "$(dirname "$0")/daemons.sh"
-name=$1 dir=$2 address=$3 subnet=$4 cgroup=$5 zone=$6 taint=${7:-}
+name=$1 dir=$2 addresses=$3 subnets=$4 cgroup=$5 zone=$6 taint=${7:-}
 cd "$dir"
 echo $$ > "$CLUSTER_DIR/run/$name.pid"
 
@@ -21,6 +22,7 @@ for parameter in vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops
 done
 
 echo 1 > /proc/sys/net/ipv4/ip_forward
+[[ $subnets != *:* ]] || echo 1 > /proc/sys/net/ipv6/conf/all/forwarding
 if [ -e /proc/sys/net/bridge/bridge-nf-call-iptables ]; then echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables; fi
 find /sys/fs/cgroup -maxdepth 1 -mindepth 1 -type d -exec test -e {}/cgroup.procs \; -exec mkdir -p {}/"$cgroup" \;
 if [ -e /sys/fs/cgroup/cgroup.procs ]; then mkdir -p "/sys/fs/cgroup/$cgroup"; fi
@@ -31,10 +33,11 @@ fi
 # Each node has its own /run, so a DaemonSet that installs a CNI plugin changes neither the host nor the other node.
 mkdir -p /run/cni/{bin,net.d}
 ln -s /usr/lib/cni/{bridge,host-local,loopback} /run/cni/bin/
+ipam=$(jq -cn --arg subnets "$subnets" '$subnets / "," |
+  {type: "host-local", ranges: map([{subnet: .}]), routes: map({dst: (if test(":") then "::/0" else "0.0.0.0/0" end)})}')
 cat > /run/cni/net.d/10-bridge.conflist << JSON
 {"cniVersion": "0.4.0", "name": "pods", "plugins": [
-  {"type": "bridge", "bridge": "cni0", "isGateway": true, "hairpinMode": true,
-   "ipam": {"type": "host-local", "ranges": [[{"subnet": "$subnet"}]], "routes": [{"dst": "0.0.0.0/0"}]}}]}
+  {"type": "bridge", "bridge": "cni0", "isGateway": true, "hairpinMode": true, "ipam": $ipam}]}
 JSON
 cat > containerd.toml << TOML
 version = 2
@@ -60,7 +63,7 @@ authorization: {mode: Webhook}
 cgroupDriver: cgroupfs
 cgroupRoot: /$cgroup
 failSwapOn: false
-clusterDNS: [$CLUSTER_DNS]
+clusterDNS: ["$CLUSTER_DNS"]
 clusterDomain: cluster.local
 resolvConf: $dir/resolv.conf
 tlsCertFile: $CLUSTER_DIR/pki/$name.crt
@@ -86,7 +89,7 @@ YAML
 
 wait_for 120 "the control plane" test -e "$CLUSTER_DIR/control-plane-ready"
 part kubelet forever kubelet --config=kubelet.yaml --kubeconfig="$CLUSTER_DIR/$name.kubeconfig" \
-  --hostname-override="$name" --node-ip="$address" --root-dir="$dir/kubelet" ${taint:+"--register-with-taints=$taint"} \
+  --hostname-override="$name" --node-ip="$addresses" --root-dir="$dir/kubelet" ${taint:+"--register-with-taints=$taint"} \
   --node-labels="topology.kubernetes.io/region=test,topology.kubernetes.io/zone=$zone"
 part proxy forever kube-proxy --config=proxy.yaml
 wait

@@ -4,7 +4,7 @@
 use std::{
     convert::Infallible,
     io,
-    net::{IpAddr, Ipv4Addr},
+    net::IpAddr,
     time::{Duration, Instant},
 };
 
@@ -44,8 +44,8 @@ pub(super) struct Application {
 
 impl Application {
     pub(super) fn start(machine: &Machine, instance: Instance) -> Self {
+        let address = (machine.family().wildcard(), instance.port());
         let machine = machine.local();
-        let address = (Ipv4Addr::UNSPECIFIED, instance.port());
         let listener = machine.run(TcpListener::bind(address)).unwrap();
         let (is_hung, hang) = watch::channel(false);
         let (retired, retirement) = watch::channel(None);

@@ -44,16 +44,16 @@ pub(super) fn start(mesh: &Deployment) -> Receiver<Observation> {
     let (sender, receiver) = mpsc::channel();
     for flow in Flow::all() {
         let machine = mesh.machine(Node::Callers(flow.caller.dc()));
-        machine.local().spawn(run_flow(flow, sender.clone()));
+        machine.local().spawn(run_flow(flow, machine.family(), sender.clone()));
     }
     receiver
 }
 
-async fn run_flow(flow: Flow, sender: Sender<Observation>) -> Result<()> {
+async fn run_flow(flow: Flow, family: harness::Family, sender: Sender<Observation>) -> Result<()> {
     let report = |started, outcome| {
         sender.send(Observation { flow, started, ended: Instant::now(), outcome })
     };
-    let mut client = Client::new(flow);
+    let mut client = Client::new(flow, family);
     loop {
         // Without jitter, flows would take fixed turns in a proxy's round robin.
         sleep(CALL_PAUSE.mul_f64(rand::random_range(0.5..1.5))).await;

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
+use harness::Family;
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{
@@ -26,6 +27,7 @@ const GRPC_PERMISSION_DENIED: &str = "7";
 
 pub(super) struct Client {
     flow: Flow,
+    family: Family,
     connection: Option<Connection>,
 }
 
@@ -46,8 +48,8 @@ enum Source {
 }
 
 impl Client {
-    pub(super) fn new(flow: Flow) -> Self {
-        Self { flow, connection: None }
+    pub(super) fn new(flow: Flow, family: Family) -> Self {
+        Self { flow, family, connection: None }
     }
 
     pub(super) fn disconnect(&mut self) {
@@ -79,12 +81,13 @@ impl Client {
 
     async fn connect(&self) -> Result<TcpStream> {
         let Flow { caller, service, dc, .. } = self.flow;
-        let socket = TcpSocket::new_v4()?;
-        let mut address =
-            SocketAddr::from((Ipv4Addr::LOCALHOST, caller.upstream_port(service, dc)));
+        let address = match caller {
+            Caller::Pod => pod::address_of(self.family, service),
+            _ => SocketAddr::from((Ipv4Addr::LOCALHOST, caller.upstream_port(service, dc))),
+        };
+        let socket = if address.is_ipv6() { TcpSocket::new_v6() } else { TcpSocket::new_v4() }?;
         if caller == Caller::Pod {
-            socket.bind((pod::SOURCE_ADDRESS, 0).into())?;
-            address = pod::address_of(service);
+            socket.bind((self.family.address(pod::SOURCE_ADDRESS), 0).into())?;
         }
         let stream = socket.connect(address).await?;
         stream.set_nodelay(true)?;

@@ -3,13 +3,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use harness::{
-    Machine, Network,
+    Family, Machine, Network,
     binary::binary,
     fault::{net, wan::Wan},
 };
@@ -49,8 +49,8 @@ pub(super) struct Deployment {
 }
 
 impl Deployment {
-    pub(super) fn start(model: &Model) -> Self {
-        let mut mesh = Self::start_agents();
+    pub(super) fn start(model: &Model, family: Family) -> Self {
+        let mut mesh = Self::start_agents(family);
         for dc in Dc::ALL {
             let path = "/v1/internal/qualified-namespaces/prod";
             put(mesh.server(model, dc), path, &Value::Null);
@@ -69,8 +69,8 @@ impl Deployment {
         mesh
     }
 
-    fn start_agents() -> Self {
-        let federation = Federation::start_with(&binary("lictor"), configure_server);
+    fn start_agents(family: Family) -> Self {
+        let federation = Federation::start_with(&binary("lictor"), family, configure_server);
         let names = ["callers", "apps1", "apps2", "border1", "border2"];
         let clients = [1, 2].map(|number| federation.start_clients(number, names));
         let Federation { primary, secondary, network } = federation;
@@ -142,7 +142,7 @@ impl Deployment {
             pod::register(self);
         } else {
             let machine = &self.host_of(part).machine;
-            let definition = Registration::of(part).definition(machine.address());
+            let definition = Registration::of(part).definition(machine.ip());
             put(machine, "/v1/agent/service/register", &definition);
         }
         self.registered.insert(part);
@@ -281,9 +281,9 @@ impl Deployment {
         self.applications[&instance].is_hung.send_replace(is_hung);
     }
 
-    fn wan_users(&self, wan: Part) -> Vec<Ipv4Addr> {
+    fn wan_users(&self, wan: Part) -> Vec<IpAddr> {
         let users = Node::all().filter(|it| wan == Part::Wan || !matches!(it, Node::Server(..)));
-        users.map(|node| self.machine(node).address()).collect()
+        users.map(|node| self.machine(node).ip()).collect()
     }
 
     /// Visits one process, or a machine's agent and then its other processes.
@@ -351,7 +351,7 @@ fn configure_server(server: &Machine) {
     if server.name().starts_with(Dc::Dc1.name()) {
         server.write_config(
             "kubernetes.json",
-            &crate::pod_api_server::server_settings(pod::api_server_address()),
+            &crate::pod_api_server::server_settings(pod::api_server_address(server.family())),
         );
     }
 }

@@ -10,7 +10,7 @@ use super::{
     topology::{Caller, Dc, Flow, Instance, Node, Part, Service},
 };
 
-/// An odd seed runs under the strict profile.
+/// The first seed runs on IPv6, and the second under the strict profile.
 pub(super) const FIXED_SEEDS: [u64; 2] = [226_802, 70_141];
 pub(super) const OPERATIONS_PER_SEED: usize = 16;
 

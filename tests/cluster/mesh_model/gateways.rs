@@ -34,8 +34,9 @@ fn address(mesh: &Deployment, node: Node, is_moved: bool) -> Ipv4Addr {
 pub(super) fn publish_external_addresses(mesh: &Deployment, model: &Model) {
     for dc in Dc::ALL {
         let hosts = PAIR.map(|it| Node::Apps(dc, it)).map(|node| {
-            let added = address(mesh, node, true);
-            mesh.machine(node).stdout(&format!("ip address replace {added}/32 dev lo"));
+            let machine = mesh.machine(node);
+            let added = machine.family().address(address(mesh, node, true));
+            machine.stdout(&format!("ip address replace {added} dev eth0 preferred_lft 0"));
             (address(mesh, node, model.is_legacy_moved), external_host(node))
         });
         PAIR.into_iter().for_each(|it| mesh.machine(Node::Border(dc, it)).write_hosts(hosts));
@@ -44,7 +45,8 @@ pub(super) fn publish_external_addresses(mesh: &Deployment, model: &Model) {
         mesh.applications.iter().filter(|(it, _)| it.0 == Service::Legacy)
     {
         let old = address(mesh, instance.node(), !model.is_legacy_moved);
-        application.retired.send_replace(Some((old.into(), Instant::now() + MOVE_TIME)));
+        let old = mesh.machine(instance.node()).family().address(old);
+        application.retired.send_replace(Some((old, Instant::now() + MOVE_TIME)));
     }
 }
 
@@ -67,6 +69,7 @@ pub(super) fn drain(mesh: &mut Deployment, model: &Model, part: Part) {
         );
     };
     set_maintenance(mesh, true);
+    let family = mesh.host_of(part).machine.family();
     let machine = mesh.host_of(part).machine.local();
     let mut flows = Flow::all();
     flows.retain(|it| Part::Caller(it.caller) == part && it.style == Style::LongStream);
@@ -74,7 +77,7 @@ pub(super) fn drain(mesh: &mut Deployment, model: &Model, part: Part) {
     let streams = Vec::from_iter(flows.into_iter().map(|flow| {
         wait_for("a stream before the signal", || {
             let opening = async move {
-                let mut messages = Client::new(flow).call().await.ok()??;
+                let mut messages = Client::new(flow, family).call().await.ok()??;
                 messages.next().await.ok().map(|_| (flow, messages))
             };
             let opened = machine.run(async { timeout(CALL_TIMEOUT, opening).await.ok()? });

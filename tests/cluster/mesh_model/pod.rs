@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use harness::{Machine, binary::binary};
+use harness::{Family, Machine, binary::binary};
 use lictor_api::{
     mesh::v1,
     types::{
@@ -40,8 +40,8 @@ const ROOTS_FILE: &str = "pod-roots.pem";
 const PORT: u16 = 80;
 const VERSIONS: [Version; 2] = [Version::V1, Version::V2];
 
-pub(super) fn address_of(service: Service) -> SocketAddr {
-    (cluster_ip(service, None), PORT).into()
+pub(super) fn address_of(family: Family, service: Service) -> SocketAddr {
+    (family.address(cluster_ip(service, None)), PORT).into()
 }
 
 fn cluster_ip(service: Service, version: Option<Version>) -> Ipv4Addr {
@@ -58,13 +58,14 @@ pub(super) fn route_name(service: Service) -> String {
     format!("{}-canary", service_name(service, None).name)
 }
 
-pub(super) fn api_server_address() -> SocketAddr {
-    SocketAddr::new(pod_api_server::MODEL_ADDRESS.parse().unwrap(), 6443)
+pub(super) fn api_server_address(family: Family) -> SocketAddr {
+    SocketAddr::new(family.address(pod_api_server::MODEL_ADDRESS), 6443)
 }
 
 /// The server ends with its machine.
 pub(super) fn start_api_server(machine: &Machine) {
-    let listener = machine.local().run(TcpListener::bind(api_server_address())).unwrap();
+    let listener =
+        machine.local().run(TcpListener::bind(api_server_address(machine.family()))).unwrap();
     machine.local().spawn(pod_api_server::serve(listener, machine.dir().join(ROOTS_FILE)));
 }
 
@@ -73,7 +74,7 @@ pub(super) fn register(mesh: &Deployment) {
     let machine = mesh.machine(Node::Callers(Dc::Dc1));
     let proxy = Registration::of(Part::POD);
     let request = json!({
-        "Node": "worker", "Address": machine.address(),
+        "Node": "worker", "Address": machine.ip(),
         "NodeMeta": {"synthetic-node": "true", "k8s-cluster": CLUSTER},
         "Service": {
             "ID": proxy.id, "Service": format!("{}-sidecar-proxy", proxy.service),
@@ -91,10 +92,15 @@ pub(super) fn register(mesh: &Deployment) {
     let claim = format!("/v1/internal/claims/{}", proxy.service);
     put(machine, &claim, &json!({"Namespace": NAMESPACE}));
     put(machine, "/v1/catalog/register", &request);
+    let family = machine.family();
+    let (ip, source) = (family.nft_name(), family.address(SOURCE_ADDRESS));
+    let services = family.network(Ipv4Addr::new(10, 96, 0, 0), 16);
+    // A deprecated address is never the default source.
     let output = machine.sh(&format!(
-        "ip route add local 10.96.0.0/16 dev lo && nft 'add table ip pod; \
-         add chain ip pod output {{ type nat hook output priority -100; }}; \
-         add rule ip pod output ip saddr {SOURCE_ADDRESS} ip daddr 10.96.0.0/16 tcp dport {PORT} \
+        "ip address add {source} dev lo preferred_lft 0 && ip route add local {services} dev lo && \
+         nft 'add table {ip} pod; \
+         add chain {ip} pod output {{ type nat hook output priority -100; }}; \
+         add rule {ip} pod output {ip} saddr {source} {ip} daddr {services} tcp dport {PORT} \
          redirect to :15001'"
     ));
     assert!(output.status.success(), "{output:?}");
@@ -105,8 +111,7 @@ pub(super) fn sidecar_command(mesh: &Deployment) -> String {
     let directory = mesh.machine(Node::Callers(Dc::Dc1)).dir();
     let [roots, token_file] = [ROOTS_FILE, "pod.token"].map(|it| directory.join(it));
     fs::write(&token_file, pod_api_server::token()).unwrap();
-    let servers =
-        Dc::Dc1.servers().map(|it| format!("https://{}:8503", mesh.machine(it).address()));
+    let servers = Dc::Dc1.servers().map(|it| format!("https://{}", mesh.machine(it).socket(8503)));
     format!(
         "'{}' --server {} --server-name server.dc1.consul --roots-file '{}' --token-file '{}' \
          --service {POD_NAME}",
@@ -131,7 +136,7 @@ pub(super) fn follow_health(mesh: &Deployment, before: &Model, after: &Model) {
 }
 
 pub(super) fn write_services(mesh: &Deployment, model: &Model) {
-    let mut updated = Vec::new();
+    let (mut updated, family) = (Vec::new(), mesh.server(model, Dc::Dc1).family());
     for (service, dc) in Caller::Pod.upstreams() {
         for version in [None].into_iter().chain(VERSIONS.map(Some)) {
             let selected = service.instances(dc).into_iter();
@@ -142,7 +147,7 @@ pub(super) fn write_services(mesh: &Deployment, model: &Model) {
             let route = json!({
                 "Namespace": NAMESPACE, "Name": service_name(service, version).name,
                 "MeshService": if version.is_none() { service.name() } else { "" },
-                "ClusterIPs": [cluster_ip(service, version)], "Ports": [{"Port": PORT}],
+                "ClusterIPs": [family.address(cluster_ip(service, version))], "Ports": [{"Port": PORT}],
                 "Slices": Value::from_iter(present.into_iter().map(slice)),
             });
             let removed = Vec::from_iter(absent.iter().map(Instance::to_string));
@@ -156,13 +161,13 @@ pub(super) fn write_services(mesh: &Deployment, model: &Model) {
 /// Each instance has its own target port, and therefore its own slice.
 fn endpoint_slice(machine: &Machine, model: &Model, instance: Instance) -> Value {
     let proxy = json!({
-        "Service": instance.0.name(), "Address": machine.address(), "DefaultPort": instance.port(),
+        "Service": instance.0.name(), "Address": machine.ip(), "DefaultPort": instance.port(),
         "Port": Registration::of(Part::Sidecar(instance)).public_port(),
     });
     let state = if model.is_healthy(instance) { "ready" } else { "not-ready" };
     json!({
         "Name": instance.to_string(), "Ports": [{"Port": instance.port()}],
-        "Endpoints": [{"Address": machine.address(), "State": state, "Proxies": [proxy]}],
+        "Endpoints": [{"Address": machine.ip(), "State": state, "Proxies": [proxy]}],
     })
 }
 

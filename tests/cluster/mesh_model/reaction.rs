@@ -38,7 +38,7 @@ fn on_demand_install_envoy() {
 #[ignore = "tests/bench/run.sh health runs it"]
 fn on_demand_reaction_times() {
     let rounds = settings::count("ROUNDS", 1);
-    let mut run = Run::start();
+    let mut run = Run::start(harness::Family::Ipv4);
     run.wait_until_ready().unwrap_or_else(|problem| panic!("{problem}"));
     let mut perform = |operation| run.perform(operation).unwrap_or_else(|it| panic!("{it}"));
     println!("\n| Mode | Fault | lictor, s | Envoy, s |\n|---|---|---|---|");

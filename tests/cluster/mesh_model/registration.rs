@@ -1,6 +1,9 @@
 //! The service definition and the command of each process.
 
-use std::{net::Ipv4Addr, path::Path};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::Path,
+};
 
 use harness::tools;
 use serde_json::{Value, json};
@@ -58,9 +61,10 @@ impl Registration {
         json!({"service": services, "service_prefix": read, "node_prefix": read}).to_string()
     }
 
-    pub(super) fn definition(&self, address: Ipv4Addr) -> Value {
+    pub(super) fn definition(&self, address: IpAddr) -> Value {
         let Self { part, id, service, port, gateway } = self;
-        let check = json!({"Name": "port", "TCP": format!("{address}:{port}"), "Interval": "1s"});
+        let check =
+            json!({"Name": "port", "TCP": SocketAddr::new(address, *port), "Interval": "1s"});
         let mut definition = json!({"ID": id, "Name": service, "Port": port, "Checks": [check]});
         if let Part::Application(instance) | Part::Sidecar(instance) = part {
             definition["Meta"]["version"] = instance.version().name().into();

@@ -61,9 +61,9 @@ pub(super) struct Step {
 
 impl Run {
     /// Starts the mesh and its callers. Call [`Self::wait_until_ready`] next.
-    pub(super) fn start() -> Self {
+    pub(super) fn start(family: harness::Family) -> Self {
         let timeline = Timeline::new(Model::initial(), Instant::now());
-        let mesh = Deployment::start(timeline.model());
+        let mesh = Deployment::start(timeline.model(), family);
         Self {
             observations: callers::start(&mesh),
             timeline,

@@ -29,7 +29,9 @@ impl Shape {
 
     fn of_type(of: &Type) -> Self {
         match of {
-            Type::Text(_) | Type::Lower(_) | Type::Upper | Type::OneOf(..) => Self::Text,
+            Type::Text(_) | Type::Lower(_) | Type::Upper | Type::Host | Type::OneOf(..) => {
+                Self::Text
+            }
             Type::List(item) => Self::List(Box::new(Self::of_type(item))),
             Type::Map(value) => Self::Map(Box::new(Self::of_type(value))),
             Type::Json => Self::Map(Box::new(Self::Other)),

@@ -4,7 +4,7 @@
 
 use std::{
     io::{ErrorKind, Write},
-    net::{SocketAddr, TcpStream},
+    net::TcpStream,
     process::Stdio,
     time::{Duration, Instant},
 };
@@ -19,9 +19,10 @@ const SERVER_PORT: u16 = 8300;
 
 /// Drops all packets from `from` to `to`. The reverse direction is unaffected.
 pub fn cut(from: &[&Machine], to: &[&Machine]) -> Proof {
-    let senders: Vec<String> = from.iter().map(|machine| machine.address().to_string()).collect();
+    let senders: Vec<String> = from.iter().map(|machine| machine.ip().to_string()).collect();
     for machine in to {
-        add_input_rule(machine, &format!("ip saddr {{ {} }} drop", senders.join(", ")));
+        let ip = machine.family().nft_name();
+        add_input_rule(machine, &format!("{ip} saddr {{ {} }} drop", senders.join(", ")));
     }
     let arrived: usize =
         machine_pairs(from, to).map(|(from, to)| count_arrivals(from, to, PROBE_COUNT, 64)).sum();
@@ -59,11 +60,11 @@ fn attach_port(machine: &Machine, bridge: &[&str]) {
 /// Drops all packets from `from` to `to`, and resets connections from `to` to the RPC port of
 /// `from`.
 pub fn feign_end(from: &Machine, to: &Machine) -> Proof {
-    let (address, port) = (from.address(), SERVER_PORT);
+    let (ip, address, port) = (from.family().nft_name(), from.ip(), SERVER_PORT);
     add_firewall_rule(
         to,
         "output",
-        &format!("ip daddr {address} tcp dport {port} reject with tcp reset"),
+        &format!("{ip} daddr {address} tcp dport {port} reject with tcp reset"),
     );
     let silence = cut(&[from], &[to])?;
     let connected = to.namespace().inside(|| TcpStream::connect((address, port)));
@@ -171,7 +172,7 @@ fn send_timed_datagrams(
     let mut buffer = vec![0; bytes];
     // Discard datagrams of an earlier measurement.
     while to.probe().recv(&mut buffer).is_ok() {}
-    let target = SocketAddr::from((to.address(), 9));
+    let target = to.socket(9);
     let started = Instant::now();
     for _ in 0..count {
         from.probe().send_to(&buffer, target).ok();

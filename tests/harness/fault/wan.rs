@@ -7,7 +7,7 @@ use std::{
     fmt::Write as _,
     fs,
     io::ErrorKind,
-    net::{Ipv4Addr, Shutdown, TcpStream},
+    net::{IpAddr, Shutdown, TcpStream},
     os::unix::net::UnixDatagram,
     sync::{
         Arc,
@@ -19,7 +19,7 @@ use std::{
 };
 
 use super::{Proof, proof};
-use crate::{Machine, Process, eventually, tools, wait::pause};
+use crate::{Family, Machine, Process, eventually, tools, wait::pause};
 
 /// A full queue makes the TUN device drop packets.
 const MAX_QUEUED_PACKETS: usize = 65_536;
@@ -38,7 +38,8 @@ impl Wan {
     /// Sends all packets between `one` and `other` through `router`.
     pub fn between(router: Machine, one: &[&Machine], other: &[&Machine]) -> Self {
         tools::require(&["socat"]);
-        router.namespace().inside(enable_forwarding);
+        let family = router.family();
+        router.namespace().inside(|| enable_forwarding(family));
         let path = router.dir().join("delay");
         let socket = UnixDatagram::bind(&path).expect("the path is free");
         let mut command = router.command("socat");
@@ -51,7 +52,7 @@ impl Wan {
         for (near, far) in [(one, other), (other, one)] {
             let mut routes = String::new();
             for machine in far {
-                _ = writeln!(routes, "route add {} via {}", machine.address(), router.address());
+                _ = writeln!(routes, "route add {} via {}", machine.ip(), router.ip());
             }
             near.iter().for_each(|machine| run_ip(machine, &routes));
         }
@@ -74,7 +75,7 @@ impl Wan {
     /// Verifies that `to` responds, but not before the round-trip time.
     pub fn verify_delay(&self, from: &Machine, to: &Machine) -> Proof {
         let least = Duration::from_micros(2 * self.delay_micros.load(Relaxed));
-        let closed_port = (to.address(), 9).into();
+        let closed_port = to.socket(9);
         let started = Instant::now();
         let connect = || TcpStream::connect_timeout(&closed_port, least + Duration::from_secs(10));
         let (result, took) = (from.namespace().inside(connect), started.elapsed());
@@ -83,7 +84,7 @@ impl Wan {
     }
 
     /// Starts or stops dropping the packets that `senders` send to the other group.
-    pub fn set_dropped(&self, senders: &[Ipv4Addr], is_dropped: bool) {
+    pub fn set_dropped(&self, senders: &[IpAddr], is_dropped: bool) {
         let (verb, mut rules) = (if is_dropped { "add" } else { "del" }, String::new());
         for sender in senders {
             _ = writeln!(rules, "rule {verb} pref 50 from {sender} blackhole");
@@ -100,7 +101,10 @@ impl Drop for Wan {
 }
 
 /// Applies to the calling thread's network namespace.
-fn enable_forwarding() {
+fn enable_forwarding(family: Family) {
+    if family == Family::Ipv6 {
+        return fs::write("/proc/sys/net/ipv6/conf/all/forwarding", "1").expect("IPv6 is enabled");
+    }
     let set = |key: &str, value: &str| {
         fs::write(format!("/proc/sys/net/ipv4/{key}"), value).expect("root can set the parameter");
     };
@@ -115,7 +119,7 @@ fn enable_forwarding() {
 fn run_ip(machine: &Machine, commands: &str) {
     let path = machine.dir().join("ip-commands");
     fs::write(&path, commands).expect("the test's directory is writable");
-    machine.namespace().ip(&["-batch", &path.to_string_lossy()]);
+    machine.namespace().ip(&[machine.family().ip_option(), "-batch", &path.to_string_lossy()]);
 }
 
 fn return_packets_later(socket: Arc<UnixDatagram>, delay_micros: Arc<AtomicU64>) {

@@ -24,7 +24,9 @@ fn dig(cluster: &Cluster, question: &str) -> Vec<String> {
 /// Waits until a query returns exactly the addresses of an application's pods.
 pub(crate) fn expect_addresses(cluster: &Cluster, app: &str, question: &str, seconds: u64) {
     eventually(question, seconds, || {
-        let (wanted, answer) = (cluster.addresses(app), dig(cluster, question));
+        let wanted = cluster.addresses(app);
+        let record_type = if wanted.iter().any(|it| it.contains(':')) { "AAAA" } else { "A" };
+        let answer = dig(cluster, &format!("{question} {record_type}"));
         if answer == wanted { Ok(()) } else { Err(format!("{answer:?} instead of {wanted:?}")) }
     });
 }
@@ -70,7 +72,7 @@ pub(crate) fn dns_service_answers(cluster: &Cluster) {
     );
     let answer =
         cluster.client(&format!("dig +noall +answer @{address} consul.service.consul ANY"));
-    assert!(answer.contains("IN\tA\t"), "the servers are a service too: {answer}");
+    assert!(answer.contains("IN\tA"), "the servers are a service too: {answer}");
 }
 
 /// SRV records have the application's port (8080) for a `service` name, and the sidecar's port

@@ -204,6 +204,8 @@ const PHASES: &[Phase] = &[
                 "calls follow a changed selector without failing",
             services::mesh::only_permitted_ports_are_reachable =>
                 "intentions cover every port, and private ports stay private",
+            services::mesh::every_address_is_protected =>
+                "each address of a pod admits only callers with a sidecar and an intention",
             services::mesh::application_sees_the_callers_address =>
                 "an application sees its caller's address",
             services::mesh::job_uses_service_account_identity =>

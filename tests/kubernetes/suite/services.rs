@@ -41,7 +41,7 @@ const ROUTING_CASES: &[Case] = &[
     case("a Service without a ready pod", "store-red", Failure),
     case(
         "the addresses of a headless Service",
-        "$(dig +search +short store-headless | sed s/$/:9090/)",
+        "$(in_url $(dig +search +short store-headless A store-headless AAAA) | sed s/$/:9090/)",
         All(&["blue:9090", "green:9090"]),
     ),
     case("a pod IP and a port of no Service", "$green:6060", All(&["green:6060"])),
@@ -77,13 +77,14 @@ pub(crate) fn create_namespaces_and_pods(cluster: &Cluster) {
         let ready = ["wait", "--for=condition=ContainersReady", "pod", "--all", "--timeout=150s"];
         cluster.kubectl(&[&["-n", namespace], &ready[..]].concat());
         let labels = json!({"kubernetes.io/service-name": "store-manual"});
+        let address = pod_address(cluster, namespace, "green");
         let slice = json!({
             "apiVersion": "discovery.k8s.io/v1",
             "kind": "EndpointSlice",
             "metadata": {"name": "manual", "labels": labels},
-            "addressType": "IPv4",
+            "addressType": if address.contains(':') { "IPv6" } else { "IPv4" },
             "ports": [{"name": "", "port": 9090}],
-            "endpoints": [{"addresses": [pod_address(cluster, namespace, "green")]}],
+            "endpoints": [{"addresses": [address]}],
         });
         apply(namespace, &slice.to_string());
     }

@@ -93,8 +93,10 @@ items:
             - -ec
             - |
               trap 'exit 0' TERM
+              case $POD_IP in *:*) POD_IP=[$POD_IP] ;; esac
+              set -f
               for address in 8080 8081 8082 9090 6060 $POD_IP:7070 127.0.0.1:7071 127.0.0.1:7072; do
-                port=${address#*:}
+                port=${address##*:}
                 mkdir -p /tmp/$port/cgi-bin
                 echo $POD:$port > /tmp/$port/index.html
                 httpd -p $address -h /tmp/$port

@@ -42,6 +42,10 @@ pub(super) const fn case(what: &'static str, targets: &'static str, expected: Ex
     Case { what, caller: "buyer", targets, expected }
 }
 
+/// `in_url` puts IPv6 addresses in brackets, which must not expand as file patterns.
+const PRELUDE: &str =
+    "set -f; in_url() { for ip; do case $ip in *:*) echo [$ip] ;; *) echo $ip ;; esac; done; }";
+
 impl Case {
     pub(super) const fn called_by(self, caller: &'static str) -> Self {
         Self { caller, ..self }
@@ -126,7 +130,7 @@ fn collect_responses(
     namespace: &str,
     cases: &[Case],
 ) -> Result<ResponsesByCase, String> {
-    let assignments = "jsonpath={range .items[*]}{.metadata.name}={.status.podIP};{end}";
+    let assignments = "jsonpath={range .items[*]}{.metadata.name}=$(in_url {.status.podIP});{end}";
     let pods = ["get", "pods", "blue", "green", "grey", "red", "bare", "-o", assignments];
     let variables = cluster.try_kubectl(&[&["-n", namespace], &pods[..]].concat())?;
     let mut scripts: BTreeMap<&str, String> = BTreeMap::new();
@@ -135,7 +139,8 @@ fn collect_responses(
     }
     let mut sample = ResponsesByCase::new();
     for (caller, script) in scripts {
-        let output = cluster.exec(namespace, caller, &format!("{variables}\n{script}wait"))?;
+        let output =
+            cluster.exec(namespace, caller, &format!("{PRELUDE}\n{variables}\n{script}wait"))?;
         for line in output.lines() {
             let (index, response) = line.split_once(' ').unwrap_or((line, ""));
             let index = index.parse().map_err(|_| format!("unexpected output: {line}"))?;

@@ -1,6 +1,6 @@
 //! Checks the behavior that the mesh adds to Services, with the pods of the parent module.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::{
     BLUE, GREEN,
@@ -52,6 +52,46 @@ pub(crate) fn only_permitted_ports_are_reachable(cluster: &Cluster) {
         eventually(&line, 30, || cluster.exec(MESH_NAMESPACE, "blue", &line));
     }
     assert_expected_responses(cluster, &[MESH_NAMESPACE], PORT_ACCESS_CASES);
+}
+
+/// Covers both families in a dual-stack cluster.
+pub(crate) fn every_address_is_protected(cluster: &Cluster) {
+    let service = "{apiVersion: v1, kind: Service, metadata: {name: store-dual}, spec: {selector: \
+                   {color: blue}, ipFamilyPolicy: PreferDualStack, ports: [{port: 8080}]}}";
+    let hosts = |namespace: &str| {
+        cluster.apply_to(namespace, service).unwrap_or_else(|error| panic!("{error}"));
+        let path = "jsonpath={.items[0].status.podIPs[*].ip} {.items[1].spec.clusterIPs[*]}";
+        let listed = cluster.kubectl(&[
+            "-n",
+            namespace,
+            "get",
+            "pod/blue",
+            "service/store-dual",
+            "-o",
+            path,
+        ]);
+        Vec::from_iter(listed.split(' ').map(|ip| SocketAddr::new(ip.parse().expect(ip), 8080)))
+    };
+    let expect = |namespace: &str, caller: &str, host: &str, response: &str| {
+        let line = format!("timeout 5 wget -qO- 'http://{host}' 2>/dev/null || echo refused");
+        eventually(&format!("{caller} gets {response:?} from {host}"), 30, || {
+            let found = cluster.exec(namespace, caller, &line)?;
+            if found == response { Ok(()) } else { Err(found) }
+        });
+    };
+    for host in hosts(PLAIN_NAMESPACE) {
+        expect(PLAIN_NAMESPACE, "bare", &host.to_string(), BLUE);
+    }
+    for host in hosts(MESH_NAMESPACE) {
+        for (caller, response) in [("buyer", BLUE), ("bare", "refused"), ("visitor", "refused")] {
+            expect(MESH_NAMESPACE, caller, &host.to_string(), response);
+        }
+    }
+    assert_expected_responses(
+        cluster,
+        &[MESH_NAMESPACE],
+        &[case("a virtual address", "store.virtual.consul", All(&[BLUE, GREEN]))],
+    );
 }
 
 pub(crate) fn application_sees_the_callers_address(cluster: &Cluster) {
@@ -125,7 +165,8 @@ pub(crate) fn job_uses_service_account_identity(cluster: &Cluster) {
     let mut instances = ["blue", "green"].map(|pod| pod_address(cluster, MESH_NAMESPACE, pod));
     instances.sort();
     eventually("DNS has only the ready pods that the Service selects", 20, || {
-        let found = cluster.client("dig +short store.service.consul | sort");
+        let found =
+            cluster.client("dig +short store.service.consul A store.service.consul AAAA | sort");
         if found.lines().eq(&instances) {
             Ok(())
         } else {
@@ -142,8 +183,11 @@ pub(crate) fn job_uses_service_account_identity(cluster: &Cluster) {
 pub(crate) fn prometheus_scrapes_annotated_address(cluster: &Cluster) {
     let annotation = |name: &str| format!("{{.metadata.annotations.prometheus\\.io/{name}}}");
     let (port, path) = (annotation("port"), annotation("path"));
-    let url = format!("jsonpath=http://{{.status.podIP}}:{port}{path}");
-    let url = cluster.kubectl(&["-n", MESH_NAMESPACE, "get", "pod", "green", "-o", &url]);
+    let host = pod_address(cluster, MESH_NAMESPACE, "green");
+    let host = if host.contains(':') { format!("[{host}]") } else { host };
+    let rest = format!("jsonpath={port}{path}");
+    let rest = cluster.kubectl(&["-n", MESH_NAMESPACE, "get", "pod", "green", "-o", &rest]);
+    let url = format!("'http://{host}:{rest}'");
     eventually(&url, 20, || match cluster.client(&format!("timeout 5 wget -qO- {url}")) {
         page if page.lines().any(|line| line == "store_orders_total 7") => Ok(()),
         page => Err(page),
