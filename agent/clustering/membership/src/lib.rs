@@ -52,6 +52,7 @@ mod message;
 mod peers;
 mod settings;
 mod transport;
+mod verify;
 mod watch;
 
 #[cfg(test)]

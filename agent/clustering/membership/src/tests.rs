@@ -5,6 +5,7 @@ mod join;
 mod keys;
 mod message;
 mod status;
+mod verify;
 
 use std::{sync::Arc, time::Duration};
 

@@ -424,9 +424,11 @@ impl LeaderTasks {
         }
         let members = agent.pools.lan_members(&config, &agent.node_id);
         let (leading, present, ending) = (server.clone(), members.clone(), until.clone());
+        let pool = agent.pools.lan.clone();
         term.restart("leader.reconcile", move || {
-            reconcile::sync_gossip_members_to_catalog(
+            reconcile::sync_verified_members_to_catalog(
                 leading.clone(),
+                pool.clone(),
                 present.clone(),
                 ending.clone(),
             )

@@ -1,11 +1,12 @@
 //! Leader task that mirrors the members of the LAN gossip pool into the catalog.
 //!
 //! Each member is registered with a `serfHealth` check, and each server also with the `consul`
-//! service. The check turns critical when the member fails. A node is removed when its member
-//! leaves, or when its host reappears under another name at the same address.
+//! service. The check turns critical when a probe confirms that the member has failed. A node is
+//! removed when its member leaves, or when its host reappears under another name at the same
+//! address.
 //!
 //! [`plan_catalog_reconciliation`] computes the catalog changes without I/O.
-//! [`sync_gossip_members_to_catalog`] applies them while this server is the leader.
+//! [`sync_verified_members_to_catalog`] applies them while this server is the leader.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -27,7 +28,7 @@ use lictor_core::{
     fsm::Command,
     state::{Catalog, Folded, State, Topic, WatchSet, catalog::fold},
 };
-use lictor_membership::{Member, MemberStatus};
+use lictor_membership::{Member, MemberStatus, Pool};
 use lictor_telemetry::metrics;
 use tokio::{
     sync::watch,
@@ -231,8 +232,25 @@ impl NodeAbsenceTimes {
     }
 }
 
+/// Reconciles the catalog with the verified members of `pool`. An agent without a pool uses
+/// `members`.
+pub async fn sync_verified_members_to_catalog(
+    server: Arc<Server>,
+    pool: Option<Pool>,
+    members: watch::Receiver<Arc<Vec<Member>>>,
+    until: CancellationToken,
+) {
+    let Some((verified, update)) = pool.as_ref().map(Pool::verified_members) else {
+        return sync_gossip_members_to_catalog(server, members, until).await;
+    };
+    tokio::select! {
+        () = update => {}
+        () = sync_gossip_members_to_catalog(server, verified, until) => {}
+    }
+}
+
 /// Reconciles the catalog with `members` until `until` is cancelled on loss of leadership.
-pub async fn sync_gossip_members_to_catalog(
+pub(crate) async fn sync_gossip_members_to_catalog(
     server: Arc<Server>,
     mut members: watch::Receiver<Arc<Vec<Member>>>,
     until: CancellationToken,
