@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use harness::{Family, Network, tools};
+use harness::{Family, Machine, Network, tools};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -12,6 +12,7 @@ use crate::{
 };
 
 const INGRESS_PORT: u16 = 8081;
+const API_GATEWAY_PORT: u16 = 8082;
 /// Only the connections of other users than root are redirected.
 const AS_USER: &str = "setpriv --reuid 1000";
 
@@ -36,29 +37,41 @@ impl Site {
         let listeners = json!([{"Port": INGRESS_PORT, "Services": [{"Name": "api"}]}]);
         let entry = json!({"Kind": "ingress-gateway", "Name": "ingress", "Listeners": listeners});
         write_entry(&apps.machine, &entry);
+        let listeners = json!([{"Name": "tcp", "Port": API_GATEWAY_PORT, "Protocol": "tcp"}]);
+        let entry = json!({"Kind": "api-gateway", "Name": "edge", "Listeners": listeners});
+        write_entry(&apps.machine, &entry);
+        let route = json!({"Kind": "tcp-route", "Name": "api", "Services": [{"Name": "api"}],
+            "Parents": [{"Kind": "api-gateway", "Name": "edge"}]});
+        write_entry(&apps.machine, &route);
+        apps.spawn(
+            "edge",
+            "consul connect proxy -gateway api -register -service edge -address :8446",
+        );
         for (kind, port) in [("ingress", 8443), ("mesh", 8444), ("terminating", 8445)] {
             let flags = format!("-gateway {kind} -register -service {kind} -address :{port}");
             apps.spawn(kind, &format!("consul connect proxy {flags}"));
         }
         let site = Self { server, apps, network };
-        let ingress = site.apps.machine.socket(INGRESS_PORT);
-        site.server.wait_for_output(&curl(&format!("http://{ingress}")), "api");
+        for port in [INGRESS_PORT, API_GATEWAY_PORT] {
+            let gateway = site.apps.machine.socket(port);
+            site.server.wait_for_output(&curl(&format!("http://{gateway}")), "api");
+        }
         for name in ["api-sidecar-proxy", "ingress", "mesh", "terminating"] {
-            site.wait_for_status(name, "passing", "");
+            wait_for_check(&site.server.machine, name, "passing", "");
         }
         site
     }
+}
 
-    fn wait_for_status(&self, service: &str, status: &str, output: &str) {
-        wait_for(&format!("a {status} check of {service}"), || {
-            let checks = get(&self.server.machine, &format!("/v1/health/checks/{service}"))?;
-            let is_found = checks.as_array().unwrap().iter().any(|check| {
-                (check["Type"].as_str(), check["Status"].as_str()) == (Some("tcp"), Some(status))
-                    && check["Output"].as_str().unwrap().contains(output)
-            });
-            is_found.then_some(()).ok_or_else(|| checks.to_string())
+fn wait_for_check(server: &Machine, service: &str, status: &str, output: &str) {
+    wait_for(&format!("a {status} check of {service}"), || {
+        let checks = get(server, &format!("/v1/health/checks/{service}"))?;
+        let is_found = checks.as_array().unwrap().iter().any(|check| {
+            (check["Type"].as_str(), check["Status"].as_str()) == (Some("tcp"), Some(status))
+                && check["Output"].as_str().unwrap().contains(output)
         });
-    }
+        is_found.then_some(()).ok_or_else(|| checks.to_string())
+    });
 }
 
 fn start_client(network: &Network, server: &Host, number: u8) -> Host {
@@ -68,9 +81,16 @@ fn start_client(network: &Network, server: &Host, number: u8) -> Host {
         machine.write_config("listeners.json", &config);
         // The agent must not consider a deprecated address.
         machine.stdout(&format!("ip address add fd01::{number} dev eth0 nodad preferred_lft 0"));
+        add_docker_bridge(&machine);
     }
     machine.start(&["-retry-join", &server.machine.ip().to_string(), "-retry-interval=1s"]);
     Host::new(machine)
+}
+
+fn add_docker_bridge(machine: &Machine) {
+    let output = machine.sh("ip link add docker0 type bridge && ip link set docker0 up \
+         && ip address add 172.17.0.1/16 dev docker0");
+    assert!(output.status.success(), "{output:?}");
 }
 
 fn register(host: &Host, name: &str, proxy: &Value) {
@@ -91,7 +111,7 @@ fn ipv4_machines_open_no_ipv6_port() {
 #[test]
 fn ipv6_only_machines_work_with_defaults() {
     let mut site = Site::start(Family::Ipv6);
-    for port in [8443, 8444, 8445] {
+    for port in [8443, 8444, 8445, 8446] {
         let command = format!("nc -z {} {port} && echo open", site.apps.machine.ip());
         site.server.assert_output(&command, "open", 1);
     }
@@ -131,7 +151,54 @@ fn ipv6_only_machines_work_with_defaults() {
     register(&site.apps, "old", &json!({"Config": {"bind_address": "0.0.0.0"}}));
     site.apps.spawn("old", "consul connect proxy -sidecar-for old");
     site.apps.wait_for_output("nc -z 127.0.0.1 21002 && echo open", "open");
-    site.wait_for_status("old-sidecar-proxy", "critical", "[::1]:21002");
+    wait_for_check(&site.server.machine, "old-sidecar-proxy", "critical", "[::1]:21002");
     let explanation = site.apps.machine.stdout("consul explain api old");
     assert!(explanation.contains("callers use IPv6"), "{explanation}");
+
+    register(&site.apps, "hidden", &json!({"Config": {"bind_address": "::1"}}));
+    site.apps.spawn("hidden", "consul connect proxy -sidecar-for hidden");
+    wait_for_check(
+        &site.server.machine,
+        "hidden-sidecar-proxy",
+        "critical",
+        "not on the node's IPv6 address",
+    );
+    let explanation = site.apps.machine.stdout("consul explain api hidden");
+    assert!(explanation.contains("cannot reach its bind_address ::1"), "{explanation}");
+}
+
+#[test]
+fn unreachable_addresses_fail_their_checks() {
+    let network = Network::with_family(Family::Ipv6);
+    let mut server = network.machine("server", Ipv4Addr::new(10, 0, 0, 1));
+    add_docker_bridge(&server);
+    server.stdout("ip address add 10.0.0.1/24 dev eth0");
+    let address = server.ip().to_string();
+    server.start(&["-server", "-bootstrap-expect=1", "-advertise", &address]);
+
+    let mut bridged = network.machine("bridged", Ipv4Addr::new(10, 0, 0, 2));
+    add_docker_bridge(&bridged);
+    bridged.start(&["-advertise=172.17.0.1", "-bind=::", "-retry-join", &address]);
+
+    let mut dual = network.machine("dual", Ipv4Addr::new(10, 0, 0, 3));
+    dual.stdout("ip address add 10.0.0.3/24 dev eth0");
+    let both = json!({"advertise_addr_ipv4": "10.0.0.3", "advertise_addr_ipv6": dual.ip()});
+    dual.write_config("addresses.json", &both);
+    dual.start(&["-bind=::", "-retry-join", &address]);
+    let mut dual = Host::new(dual);
+    register(&dual, "old", &json!({"Config": {"bind_address": "0.0.0.0"}}));
+    dual.spawn("old", "consul connect proxy -sidecar-for old");
+    wait_for_check(&server, "old-sidecar-proxy", "warning", "not on the node's IPv6 address");
+
+    let gossip_status = |node: &str| {
+        let checks = get(&server, &format!("/v1/health/node/{node}"))?;
+        let mut checks = checks.as_array().unwrap().iter();
+        let check = checks.find(|it| it["CheckID"] == "serfHealth").ok_or("no gossip check")?;
+        Ok::<_, String>(check["Status"].clone())
+    };
+    wait_for("a critical node", || {
+        (gossip_status("bridged")? == "critical").then_some(()).ok_or_else(|| server.log())
+    });
+    assert!(server.log().contains("unreachable address in another IP family"));
+    assert_eq!(gossip_status("dual").unwrap(), "passing");
 }

@@ -11,6 +11,7 @@ pub mod grpc;
 pub mod h2ping;
 pub mod http;
 pub mod interval;
+mod listener;
 pub mod os_service;
 pub mod script;
 pub mod tcp;

@@ -3,11 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use lictor_api::types::{agent::CheckDefinition, health::CheckStatus};
-use lictor_config::runtime::CheckDialing;
 use lictor_transport::dial::Dialer;
 use tokio::time::{MissedTickBehavior, sleep, timeout};
 
-use super::{Outcome, docker, grpc, h2ping, http, os_service, script, tcp, udp};
+use super::{Outcome, docker, grpc, h2ping, http, listener, os_service, script, udp};
 use crate::{LocalCheck, LocalState, check_kind::IntervalCheck, registration::is_any_gateway};
 
 /// Maximum delay before a check runs for the first time. Without this limit, a healthy service
@@ -71,11 +70,11 @@ pub(super) async fn run(
     let (mut streak, mut orphans) = (ResultStreak::default(), TimedOutPrograms::default());
     // Wait for a random time, so that checks registered together do not all run at once.
     sleep(every.min(MAX_FIRST_RUN_DELAY).mul_f64(rand::random::<f64>())).await;
-    let outcome = run_once(kind, definition, &dialer, &local.check_dialing(), &mut orphans).await;
+    let outcome = run_once(kind, local, check, &dialer, &mut orphans).await;
     let is_starting = outcome.status == CheckStatus::Critical && probes_gateway(local, check, kind);
     report_outcome(local, check, &mut streak, outcome);
     if is_starting {
-        let listening = Box::pin(wait_for_listener(local, &dialer, definition));
+        let listening = Box::pin(wait_for_listener(local, &dialer, check));
         if let Ok(outcome) = timeout(GATEWAY_START_TIMEOUT, listening).await {
             report_outcome(local, check, &mut streak, outcome);
         }
@@ -85,8 +84,7 @@ pub(super) async fn run(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let outcome =
-            run_once(kind, definition, &dialer, &local.check_dialing(), &mut orphans).await;
+        let outcome = run_once(kind, local, check, &dialer, &mut orphans).await;
         report_outcome(local, check, &mut streak, outcome);
     }
 }
@@ -100,15 +98,11 @@ fn probes_gateway(local: &LocalState, check: &LocalCheck, kind: IntervalCheck) -
         && service.is_some_and(|it| is_any_gateway(it.service.kind))
 }
 
-async fn wait_for_listener(
-    local: &LocalState,
-    dialer: &Dialer,
-    definition: &CheckDefinition,
-) -> Outcome {
+async fn wait_for_listener(local: &LocalState, dialer: &Dialer, check: &LocalCheck) -> Outcome {
     loop {
         sleep(GATEWAY_START_INTERVAL).await;
-        let outcome = tcp::run(definition, dialer, &local.check_dialing()).await;
-        if outcome.status == CheckStatus::Passing {
+        let outcome = listener::run(local, check, dialer).await;
+        if outcome.status != CheckStatus::Critical {
             return outcome;
         }
     }
@@ -116,18 +110,19 @@ async fn wait_for_listener(
 
 async fn run_once(
     kind: IntervalCheck,
-    definition: &CheckDefinition,
+    local: &LocalState,
+    check: &LocalCheck,
     dialer: &Dialer,
-    dialing: &CheckDialing,
     orphans: &mut TimedOutPrograms,
 ) -> Outcome {
+    let (definition, dialing) = (&check.definition, &*local.check_dialing());
     match kind {
         IntervalCheck::Script => script::run(definition, &mut orphans.program).await,
         IntervalCheck::Docker => docker::run(definition, &mut orphans.exec).await,
         IntervalCheck::OsService => os_service::run(definition, &mut orphans.program).await,
         IntervalCheck::Http => http::run(definition, dialer, dialing).await,
-        IntervalCheck::Tcp => tcp::run(definition, dialer, dialing).await,
-        // Boxed so that this large future does not enlarge the tasks of other kinds of check.
+        // Boxed so that these large futures do not enlarge the tasks of other kinds of check.
+        IntervalCheck::Tcp => Box::pin(listener::run(local, check, dialer)).await,
         IntervalCheck::Grpc => Box::pin(grpc::run(definition, dialer, dialing)).await,
         IntervalCheck::H2ping => h2ping::run(definition, dialer, dialing).await,
         IntervalCheck::Udp => udp::run(definition, dialer, dialing).await,

@@ -81,7 +81,13 @@ pub(super) fn advertised(
     let lan = match first_configured(lan, &mut tagged)?.or(bind.filter(|it| !it.is_unspecified())) {
         Some(address) => address,
         None => {
-            let detected = detect_address(bind, &machine::addresses())?;
+            let uses_ipv6 =
+                joins_only_ipv6(&source.retry_join) && bind.is_none_or(|it| it.is_ipv6());
+            let addresses = match uses_ipv6 {
+                true => machine::addresses_without_bridges(),
+                false => machine::addresses(),
+            };
+            let detected = detect_address(bind, &addresses)?;
             warnings.extend(join_family_warning(detected, &source.retry_join));
             detected
         }
@@ -101,10 +107,13 @@ pub(super) fn advertised(
     Ok(Advertised { bind, lan, wan, tagged })
 }
 
-/// An IPv6 machine with a Docker bridge also has a private IPv4 address, which is preferred.
+fn joins_only_ipv6(join: &[String]) -> bool {
+    !join.is_empty() && join.iter().all(|it| ip::is_ipv6(it) || it.parse::<SocketAddrV6>().is_ok())
+}
+
+/// A private IPv4 address is preferred, even if the other agents use IPv6.
 pub(super) fn join_family_warning(detected: IpAddr, join: &[String]) -> Option<String> {
-    let is_ipv6 = |it: &String| ip::is_ipv6(it) || it.parse::<SocketAddrV6>().is_ok();
-    (detected.is_ipv4() && !join.is_empty() && join.iter().all(is_ipv6)).then(|| {
+    (detected.is_ipv4() && joins_only_ipv6(join)).then(|| {
         format!(
             "this agent advertises the IPv4 address {detected}, but joins only IPv6 addresses: \
              set advertise_addr to an address that the other agents can reach"
