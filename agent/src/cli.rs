@@ -1,6 +1,6 @@
 //! The commands that need agent or sidecar code, and the program's entry point.
 //!
-//! The command framework and all other commands are in `lictor_cli`. Add a new command there,
+//! The command framework and most other commands are in `lictor_cli`. Add a new command there,
 //! unless it needs a crate that `lictor_cli` does not depend on. In that case, add a file under
 //! `cli/` and an entry in [`AGENT_COMMANDS`].
 
@@ -50,7 +50,8 @@ static AGENT_COMMANDS: &[CommandEntry] = &[
 
 /// Returns all commands, sorted by name.
 pub(crate) fn all_commands() -> Vec<&'static CommandEntry> {
-    let mut commands: Vec<_> = lictor_cli::COMMANDS.iter().chain(AGENT_COMMANDS).collect();
+    let tables = [lictor_cli::COMMANDS, lictor_diagnostics::COMMANDS, AGENT_COMMANDS];
+    let mut commands = Vec::from_iter(tables.into_iter().flatten());
     commands.sort_by_key(|entry| entry.path());
     commands
 }

@@ -128,7 +128,7 @@ fn missing_dns_names() -> Vec<String> {
 
 /// Describes a parsed DNS name in the notation of `dns.txt`.
 fn describe_dns_name(scope: Scope<'_>) -> Option<String> {
-    let Question { datacenter, subject, .. } = match scope {
+    let Question { datacenter, peer, subject, .. } = match scope {
         Scope::Inside(question) => question,
         Scope::Reverse(address) => return address.map(|address| format!("names of {address}")),
         Scope::Outside | Scope::ReversePrefix => return None,
@@ -146,9 +146,10 @@ fn describe_dns_name(scope: Scope<'_>) -> Option<String> {
         Subject::Ingress(name) => format!("ingress gateways of {name}"),
         Subject::Branch | Subject::Malformed => return None,
     };
-    Some(match datacenter {
-        Some(datacenter) => format!("{subject} in {datacenter}"),
-        None => subject,
+    Some(match (datacenter, peer) {
+        (Some(datacenter), _) => format!("{subject} in {datacenter}"),
+        (None, Some(peer)) => format!("{subject} of peer {peer}"),
+        (None, None) => subject,
     })
 }
 

@@ -23,17 +23,10 @@ const GO_TEST_COUNT: usize = 247;
 
 /// The Go client tests that are expected to fail, with reasons. Remove an entry when its test
 /// starts to pass.
-const EXPECTED_FAILURES: [(&str, &str); 5] = [
-    ("TestAPI_Peering_ACLDeny", PEERING_UNSUPPORTED),
-    ("TestAPI_Peering_GenerateToken_ExternalAddresses", PEERING_UNSUPPORTED),
-    ("TestAPI_Peering_GenerateToken_Read_Establish_Delete", PEERING_UNSUPPORTED),
-    ("TestAPI_Peering_List", PEERING_UNSUPPORTED),
-    (
-        "TestAPI_RawV2ExportedServices",
-        "uses the experimental /api/ routes; /v1/config offers the same function",
-    ),
-];
-const PEERING_UNSUPPORTED: &str = "cluster peering is not supported; use WAN federation";
+const EXPECTED_FAILURES: [(&str, &str); 1] = [(
+    "TestAPI_RawV2ExportedServices",
+    "uses the experimental /api/ routes; /v1/config offers the same function",
+)];
 
 /// Runs all of the client's tests and returns their output.
 fn run_go_tests() -> String {

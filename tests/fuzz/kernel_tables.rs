@@ -1,8 +1,9 @@
-//! Fuzz targets for the kernel's tables of TCP sockets and routes.
+//! Fuzz targets for the kernel's tables of TCP sockets, routes and addresses.
 
 use std::net::{IpAddr, SocketAddr};
 
 use lictor_cli_base::listeners::parse_socket_table;
+use lictor_config::machine::unstable_addresses;
 use lictor_sidecar::pod::hook_clients::default_gateways;
 
 /// The listeners of a valid table survive a round trip through the kernel's format.
@@ -29,4 +30,14 @@ pub(crate) fn check_default_gateways(input: &[u8]) {
     let gateways = default_gateways(&table, &table);
     assert!(gateways.len() <= 2 * table.lines().count());
     assert!(!gateways.iter().any(IpAddr::is_unspecified), "{gateways:?}");
+}
+
+/// The unstable addresses survive a round trip through the kernel's format.
+pub(crate) fn check_address_table_round_trip(input: &[u8]) {
+    let addresses = unstable_addresses(&String::from_utf8_lossy(input));
+    let row = |ip: &IpAddr| match ip {
+        IpAddr::V6(ip) => format!("{:032x} 02 40 00 20 eth0\n", ip.to_bits()),
+        IpAddr::V4(_) => String::new(),
+    };
+    assert_eq!(unstable_addresses(&String::from_iter(addresses.iter().map(row))), addresses);
 }

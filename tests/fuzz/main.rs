@@ -27,6 +27,7 @@ mod key_set;
 mod kubernetes;
 mod log;
 mod pattern;
+mod peering;
 mod proxy_protocol;
 mod server_name;
 mod sprig;
@@ -70,6 +71,7 @@ targets! {
     xds_connections: xds::check_connection_report, [" ", "01", "spiffe://", "/svc/", "-"];
     xds_resumption: xds::check_versions_and_key_reports, ["/", ":", " ", "/script", "#jwt-refresh:jwt-remote-8:", "missing", "ffffffffffffffff"];
     server_name: server_name::check_server_name_mask, [":", "[", "\0\0", "\u{16}\u{3}\u{1}\0\u{1}"];
+    address_table: kernel_tables::check_address_table_round_trip, ["\n", " 20 ", " 80 ", "ffffffff", "+"];
     route_table: kernel_tables::check_default_gateways, ["\n", "\t", " 00 ", "00000000", "0101F40A", "+"];
     socket_table: kernel_tables::check_socket_table_round_trip, ["\n", " 0A", ":", "00000000", "FFFF0000", "+", "é"];
     key_set: key_set::check_key_set_parser, ["\"kty\":\"oct\",", "\"alg\":\"HS256\",", "\"use\":\"enc\",", "\"crv\":\"P-521\",", "\"kid\":7,", "AAAA", "=", "+", "null", "{},"];
@@ -103,6 +105,8 @@ targets! {
     consul_state: stored::check_consul_state_conversion, ["Service", "Check", "Session", "Entry", "Sources", "Peer", "ModifyIndex", [0xc0u8], [0x91u8], [0x81u8]];
     log: log::check_log_recovery, [" append:2,90", " append:1,700", " truncate:1", " purge:2", " vote", " segment", " crash:2", " crash:0,9", " zero:1,", " flip:0,", " cut:0,", " drop:", " turn:", " swap", ","];
     frames: frames::check_message_round_trips, ["\u{8}\u{1}", "\u{10}", "\u{12}\u{0}", "\u{2a}"];
+    peer_stream: peering::check_imports, ["web", "web-sidecar-proxy", "connect-proxy", "passing", "\n\0", "\u{1a}\0", "8\u{7f}"];
+    peering_token: peering::check_token_round_trip, ["\"CA\":", "\"ServerAddresses\":", "null", "[", "]", ":0", "server.dc1.peering."];
     state_file: state_file::check_state_file, ["\n\u{2}\u{10}\u{1}", "\u{12}\0", "\u{1a}\0", "2\u{3}\n\u{1}a", "B\u{3}\n\u{1}a"];
     bootstrap: bootstrap::check_bootstrap_file_round_trip, ["\"SECRET\"", "null", "[", "]", "{}", "\"pipe\":", "\"crl\":1,", "65536"];
     opening: frames::check_first_frame_decoder, ["\u{1}\u{1}\0", "\u{1}\u{2}\0", "\0\u{1}", "\u{3}", "\u{1c}"];

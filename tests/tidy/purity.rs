@@ -16,7 +16,7 @@ const DETERMINISTIC_MODULES: [(&str, &[&str]); 21] = [
     ("agent/shared/validation/src", &[]),
     ("agent/state/xds/src", &[]),
     (
-        "agent/commands/cli/src",
+        "agent/commands/diagnostics/src",
         &[
             "doctor/judge",
             "doctor/traffic",

@@ -8,8 +8,12 @@ use super::{
 
 /// Crates that may start tasks without `Tasks`. `agent/shared/runtime` implements `Tasks`, and the others
 /// are short-lived API clients.
-const EXEMPT_CRATES: [&str; 3] =
-    ["agent/shared/runtime/src", "agent/api/src", "agent/commands/cli/src"];
+const EXEMPT_CRATES: [&str; 4] = [
+    "agent/shared/runtime/src",
+    "agent/api/src",
+    "agent/commands/cli/src",
+    "agent/commands/diagnostics/src",
+];
 /// Functions and types that start a task or thread without going through `Tasks`.
 const SPAWN_APIS: [&str; 8] = [
     "tokio::spawn",

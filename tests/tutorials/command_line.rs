@@ -99,13 +99,11 @@ fn help_shows_examples_then_flags_then_connection_flags() {
 #[test]
 fn unsupported_consul_command_names_the_alternative() {
     for (arguments, code, alternative) in [
-        ("peering list", 127, "WAN federation"),
-        ("help peering", 127, "WAN federation"),
+        ("help namespace", 127, "ACL policies"),
         ("namespace list", 127, "ACL policies"),
         ("partition list", 127, "datacenter"),
         ("resource list", 127, "lictor config"),
         ("troubleshoot ports", 127, "lictor doctor"),
-        ("services export", 1, "WAN federation"),
     ] {
         let output = run_as_program("lictor", arguments);
         assert_error_with_hint(&output, code, "does not support", alternative);

@@ -28,6 +28,7 @@ pub mod kubernetes;
 pub mod kv;
 pub mod observed;
 pub mod operator;
+pub mod peering;
 pub mod prepared_query;
 pub mod proxy_problem;
 pub mod rebuild;

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { close, end, hideProxyProblems, isAccessible, open, shoot, start, type Agent } from './support';
 
-const NO_PEERING = 'exported-services entries are stored but not applied: lictor has no peering';
+const IGNORED_MESH_SETTING = 'ValidateClusters is stored but not applied';
 const PARTLY_APPLIED = { Kind: 'service-defaults', Name: 'web', BalanceInboundConnections: 'exact_balance' };
 const IGNORED_SETTING = 'BalanceInboundConnections is stored but not applied';
 
@@ -32,24 +32,22 @@ test('the overview does not call a dev agent secure', async () => {
 test('an unapplied entry is marked in the editor, the list and the overview', async () => {
   await agent.ask('/v1/config', { Kind: 'service-defaults', Name: 'db', Protocol: 'http' });
   await agent.ask('/v1/config', PARTLY_APPLIED);
-  const page = await open(agent, '/ui/dc1/config/exported-services/new');
+  const page = await open(agent, '/ui/dc1/config/mesh/new');
   const note = page.getByRole('note');
-  await note.getByText(NO_PEERING).waitFor();
-  await page.getByLabel('Entry').fill('{"Kind": "exported-services", "Name": "default", "Services": [{"Name": "db", "Consumers": [{"Peer": "east"}]}]}');
+  await page.getByLabel('Entry').fill('{"Kind": "mesh", "ValidateClusters": true}');
   await page.getByRole('button', { name: 'Save' }).click();
-  await page.getByText(`Config entry saved. Warning: ${NO_PEERING}`).waitFor();
+  await page.getByText(`Config entry saved. Warning: ${IGNORED_MESH_SETTING}`).waitFor();
 
   const row = (kind: string, name: string) =>
     page.getByRole('row').filter({ has: page.locator(`a[href$="/${kind}/${name}"]`) });
-  await row('exported-services', 'default').getByText('Not applied', { exact: true }).waitFor();
-  await row('exported-services', 'default').getByText(NO_PEERING).waitFor();
+  await row('mesh', 'mesh').getByText(IGNORED_MESH_SETTING).waitFor();
   await row('service-defaults', 'web').getByText('Partly applied').waitFor();
   expect(await row('service-defaults', 'db').innerText()).not.toContain('applied');
   await isAccessible(page, 'the list');
   await shoot(page, 'config-unapplied');
 
   await page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name: 'Overview' }).click();
-  await page.getByRole('listitem').filter({ hasText: NO_PEERING }).getByText('Not applied', { exact: true }).waitFor();
+  await page.getByRole('listitem').filter({ hasText: IGNORED_MESH_SETTING }).getByText('Partly applied', { exact: true }).waitFor();
   await shoot(page, 'overview-unapplied');
   await page.getByRole('link', { name: 'service-defaults/web' }).click();
   await note.getByText(IGNORED_SETTING).waitFor();

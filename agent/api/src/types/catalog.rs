@@ -22,6 +22,9 @@ pub struct Node {
     /// IP address or host name.
     pub address: String,
     pub datacenter: String,
+    /// Set for a node of a peer. No request can set it.
+    #[serde(skip_serializing_if = "is_default", skip_deserializing)]
+    pub peer_name: String,
     /// Addresses by tag: `lan`, `lan_ipv4`, `wan`, `wan_ipv4`.
     pub tagged_addresses: BTreeMap<String, String>,
     /// At most 64 pairs, with keys of up to 128 bytes and values of up to 512 bytes.
@@ -150,7 +153,7 @@ pub struct NodeService {
     pub proxy: ConnectProxyConfig,
     /// Mesh settings of the service itself.
     pub connect: ServiceConnect,
-    /// Always empty, because cluster peering is not supported.
+    /// Set for an instance of a peer.
     pub peer_name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub locality: Option<Box<Locality>>,
@@ -323,7 +326,7 @@ pub struct Upstream {
     pub destination_type: String,
     /// Name of the service or prepared query.
     pub destination_name: String,
-    /// The cluster peer of the destination. Peering is not supported, so sidecars reject the
+    /// The cluster peer of the destination. Mesh calls do not cross peerings, so sidecars reject the
     /// connections of an upstream that names a peer.
     #[serde(skip_serializing_if = "is_default")]
     pub destination_peer: String,
@@ -444,6 +447,9 @@ pub struct CatalogService {
     pub service_connect: ServiceConnect,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_locality: Option<Box<Locality>>,
+    /// Set for an instance of a peer.
+    #[serde(skip_serializing_if = "is_default")]
+    pub peer_name: String,
     /// Raft index of the instance's first registration.
     pub create_index: u64,
     /// Raft index of the instance's last change.
@@ -475,6 +481,7 @@ impl CatalogService {
             service_proxy: service.proxy.clone(),
             service_connect: service.connect.clone(),
             service_locality: service.locality.clone(),
+            peer_name: node.peer_name.clone(),
             create_index: service.create_index,
             modify_index: service.modify_index,
         }

@@ -95,6 +95,9 @@ pub struct HealthCheck {
     /// The port on which a sidecar exposes this check's path without mTLS, or 0 if the path is not
     /// exposed.
     pub exposed_port: u16,
+    /// Set for a check of a peer. No request can set it.
+    #[serde(skip_serializing_if = "is_default", skip_deserializing)]
+    pub peer_name: String,
     pub definition: HealthCheckDefinition,
     pub create_index: u64,
     pub modify_index: u64,

@@ -74,7 +74,7 @@ pub struct ServiceQuery {
     pub service_meta: BTreeMap<String, String>,
     /// Return the service's mesh endpoints.
     pub connect: bool,
-    /// Always empty, because cluster peering is not supported.
+    /// Selects the instances that this peer exports, instead of the local ones.
     #[serde(skip_serializing_if = "is_default")]
     pub peer: String,
 }
@@ -97,7 +97,7 @@ pub struct QueryFailover {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct QueryTarget {
-    /// Always empty, because cluster peering is not supported.
+    /// An alternative to `datacenter`.
     pub peer: String,
     pub datacenter: String,
 }
@@ -109,6 +109,14 @@ pub struct QueryDns {
     /// TTL of DNS answers, as a Go duration. Defaults to the service's TTL.
     #[serde(rename = "TTL")]
     pub ttl: String,
+}
+
+impl ServiceQuery {
+    /// Returns the peers that the query selects or fails over to.
+    pub fn peers(&self) -> impl Iterator<Item = &String> {
+        let targets = self.failover.targets.iter().map(|target| &target.peer);
+        targets.chain([&self.peer]).filter(|peer| !peer.is_empty())
+    }
 }
 
 impl PreparedQuery {

@@ -22,7 +22,8 @@ use lictor_api::{
     types::{
         acl::HIDDEN_SECRET,
         health::CheckServiceNode,
-        prepared_query::{PreparedQuery, QueryDns, QueryFailover, ServiceQuery},
+        peering::is_peer_name,
+        prepared_query::{PreparedQuery, QueryDns, QueryFailover, QueryTarget, ServiceQuery},
     },
 };
 use lictor_core::{
@@ -85,9 +86,12 @@ pub enum QueryError {
     /// are mutually exclusive.
     #[error("Invalid prepared query: Targets cannot be populated with NearestN or Datacenters")]
     Targets,
-    /// Cluster peering is not supported.
-    #[error("Invalid prepared query: there is no peer {0:?}; name a Datacenter instead")]
+    #[error("Invalid prepared query: {0:?} is not a valid peer name")]
     Peer(String),
+    #[error("Invalid prepared query: a failover target cannot have both Peer and Datacenter")]
+    PeerWithDatacenter,
+    #[error("a prepared query for a peer cannot be an upstream")]
+    PeerUpstream,
     /// Sameness groups are a Consul Enterprise feature.
     #[error("Invalid prepared query: sameness groups are an enterprise-only feature")]
     SamenessGroup,
@@ -117,9 +121,11 @@ pub fn check(query: &PreparedQuery) -> Result<(), QueryError> {
     if !targets.is_empty() && (*nearest_n != 0 || !datacenters.is_empty()) {
         return Err(QueryError::Targets);
     }
-    let mut peers = targets.iter().map(|target| &target.peer).chain([&service.peer]);
-    if let Some(peer) = peers.find(|peer| !peer.is_empty()) {
+    if let Some(peer) = service.peers().find(|peer| !is_peer_name(peer)) {
         return Err(QueryError::Peer(peer.clone()));
+    }
+    if targets.iter().any(|target| !target.peer.is_empty() && !target.datacenter.is_empty()) {
+        return Err(QueryError::PeerWithDatacenter);
     }
     if !service.sameness_group.is_empty() {
         return Err(QueryError::SamenessGroup);
@@ -149,6 +155,12 @@ pub fn resolve(state: &State, id_or_name: &str) -> Result<Arc<PreparedQuery>, Qu
     Ok(Arc::new(template::render(found, id_or_name)?))
 }
 
+/// Like [`resolve`], for a query that a sidecar uses.
+pub fn resolve_upstream(state: &State, id_or_name: &str) -> Result<Arc<PreparedQuery>, QueryError> {
+    let query = resolve(state, id_or_name)?;
+    if query.service.peer.is_empty() { Ok(query) } else { Err(QueryError::PeerUpstream) }
+}
+
 /// Returns whether [`resolve`] would have to compile a regular expression. Compiling is slow, so
 /// the caller should then use the worker [`pool`].
 pub fn needs_compiling(state: &State, id_or_name: &str) -> bool {
@@ -166,16 +178,18 @@ pub fn bearer(acl: &Acl, query: &PreparedQuery) -> Result<Option<Caller>, AclErr
     }
 }
 
-/// Returns the failover datacenters in order, without duplicates. `nearest` lists all known remote
+/// Returns the failover targets in order, without duplicates. `nearest` lists all known remote
 /// datacenters, nearest first.
-fn failover_datacenters(failover: &QueryFailover, nearest: &[String]) -> Vec<String> {
+fn failover_targets(failover: &QueryFailover, nearest: &[String]) -> Vec<QueryTarget> {
     let count = usize::try_from(failover.nearest_n).unwrap_or(0).min(nearest.len());
-    let named = failover.datacenters.iter();
-    let named = named.chain(failover.targets.iter().map(|target| &target.datacenter));
-    let mut chosen = nearest[..count].to_vec();
-    for name in named.filter(|name| nearest.contains(name)) {
-        if !chosen.contains(name) {
-            chosen.push(name.clone());
+    let datacenters = nearest[..count].iter().chain(&failover.datacenters);
+    let datacenters =
+        datacenters.map(|it| QueryTarget { datacenter: it.clone(), ..<_>::default() });
+    let mut chosen = Vec::new();
+    for target in datacenters.chain(failover.targets.iter().cloned()) {
+        let is_known = !target.peer.is_empty() || nearest.contains(&target.datacenter);
+        if is_known && !chosen.contains(&target) {
+            chosen.push(target);
         }
     }
     chosen
@@ -231,8 +245,11 @@ pub struct QueryResult {
     /// The query's DNS settings.
     #[serde(rename = "DNS")]
     pub dns: QueryDns,
+    /// Empty if the instances belong to a peer.
     pub datacenter: String,
-    /// Number of failover datacenters that were tried.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub peer_name: String,
+    /// Number of failover targets that were tried.
     pub failovers: usize,
     /// Whether ACLs filtered out any instances.
     #[serde(skip)]
@@ -255,7 +272,10 @@ impl Executor {
     pub async fn execute(&self, options: ExecuteOptions<'_>) -> Result<QueryResult, QueryError> {
         let started = std::time::Instant::now();
         let is_costly = needs_compiling(&self.store.snapshot(), options.query);
-        let (query, mut found) = pool::run_if(is_costly, || self.execute_locally(&options)).await?;
+        let state = self.store.snapshot();
+        let query = pool::run_if(is_costly, || resolve(&state, options.query)).await?;
+        drop(state);
+        let mut found = self.select(&query, &query.service.peer, &options)?;
         if found.nodes.is_empty() {
             self.fail_over(&query, &options, &mut found).await;
         }
@@ -263,14 +283,20 @@ impl Executor {
         Ok(found)
     }
 
-    fn execute_locally(
+    /// Selects among the local instances, or among the imports of `peer` unless it is empty.
+    fn select(
         &self,
+        query: &PreparedQuery,
+        peer: &str,
         options: &ExecuteOptions<'_>,
-    ) -> Result<(Arc<PreparedQuery>, QueryResult), QueryError> {
-        let state = self.store.snapshot();
-        let query = resolve(&state, options.query)?;
+    ) -> Result<QueryResult, QueryError> {
+        let mut state = self.store.snapshot();
+        let mut caller = bearer(&self.acl, query)?.unwrap_or_else(|| options.caller.clone());
+        let mut datacenter = self.forwarder.datacenter();
+        if !peer.is_empty() {
+            (state, caller, datacenter) = (Arc::new(state.of_peer(peer)), caller.for_imports(), "");
+        }
         let (service, catalog) = (&query.service, &state.catalog);
-        let caller = bearer(&self.acl, &query)?.unwrap_or_else(|| options.caller.clone());
         let is_mesh = options.connect || service.connect;
         let role = if is_mesh { ListedAs::MeshEndpoint } else { ListedAs::Instance };
         let mut nodes: Vec<_> = if is_mesh {
@@ -291,18 +317,18 @@ impl Executor {
             // low estimated distance.
             nodes.sort_by_key(|row| !row.node.name.eq_ignore_ascii_case(&near));
         }
-        let found = QueryResult {
+        Ok(QueryResult {
             service: service.service.clone(),
             nodes: truncate_to_limit(nodes, options.limit),
             dns: query.dns.clone(),
-            datacenter: self.forwarder.datacenter().to_owned(),
+            datacenter: datacenter.to_owned(),
+            peer_name: peer.to_owned(),
             failovers: 0,
             is_filtered,
-        };
-        Ok((query, found))
+        })
     }
 
-    /// Tries the failover datacenters in order until one has matching instances.
+    /// Tries the failover targets in order until one has matching instances.
     async fn fail_over(
         &self,
         query: &PreparedQuery,
@@ -313,8 +339,18 @@ impl Executor {
         let secret =
             if query.token.is_empty() { options.secret.as_ref() } else { Some(&query.token) };
         let kind = if options.connect || service.connect { "connect" } else { "service" };
-        for datacenter in failover_datacenters(&service.failover, &self.nearest_datacenters()) {
+        for target in failover_targets(&service.failover, &self.nearest_datacenters()) {
+            let QueryTarget { peer, datacenter } = target;
             found.failovers += 1;
+            if !peer.is_empty() {
+                let imported = self.select(query, &peer, options).unwrap_or_default();
+                found.is_filtered |= imported.is_filtered;
+                if imported.nodes.is_empty() {
+                    continue;
+                }
+                *found = QueryResult { failovers: found.failovers, ..imported };
+                return;
+            }
             let fetch = Box::pin(self.fetch_instances(&datacenter, kind, &service.service, secret));
             let result = timeout(DATACENTER_TIMEOUT, fetch).await;
             let result = result.unwrap_or_else(|_| {
@@ -325,7 +361,7 @@ impl Executor {
                     nodes.retain(|row| matches_query(service, row));
                     nodes.shuffle(&mut rand::rng());
                     found.nodes = truncate_to_limit(nodes, options.limit);
-                    found.datacenter = datacenter;
+                    (found.datacenter, found.peer_name) = (datacenter, String::new());
                 }
                 Err(error) => {
                     let service = &service.service;

@@ -349,12 +349,25 @@ pub async fn handshake<S>(tasks: &Tasks, stream: S, authority: Authority) -> io:
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
+    handshake_with_pings(tasks, stream, authority, KEEP_ALIVE_INTERVAL).await
+}
+
+/// Like [`handshake`], but pings a silent server only after `ping_interval`.
+pub async fn handshake_with_pings<S>(
+    tasks: &Tasks,
+    stream: S,
+    authority: Authority,
+    ping_interval: Duration,
+) -> io::Result<Connection>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
     let mut builder = http2::Builder::new(StreamExecutor(tasks.clone()));
     builder
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .keep_alive_interval(KEEP_ALIVE_INTERVAL)
+        .keep_alive_interval(ping_interval)
         .keep_alive_timeout(KEEP_ALIVE_INTERVAL)
         .keep_alive_while_idle(true);
     let (sender, connection) =

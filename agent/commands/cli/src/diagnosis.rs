@@ -6,17 +6,17 @@
 //! INVARIANT: a failed request also produces a finding. Data that the token cannot read is reported
 //! as `unknown`, never as `ok`.
 
-pub(crate) mod envoy;
-pub(crate) mod gateway;
-pub(crate) mod links;
-pub(crate) mod mtls;
-pub(crate) mod owners;
-pub(crate) mod probe;
-pub(crate) mod proxies;
-pub(crate) mod reach;
-pub(crate) mod replication;
-pub(crate) mod reports;
-pub(crate) mod traffic;
+pub mod envoy;
+pub mod gateway;
+pub mod links;
+pub mod mtls;
+pub mod owners;
+pub mod probe;
+pub mod proxies;
+pub mod reach;
+pub mod replication;
+pub mod reports;
+pub mod traffic;
 
 use std::{
     borrow::Cow,
@@ -43,21 +43,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::output;
 
-/// The last paragraph of the help for `explain` and `doctor`. This is a macro so that `concat!` can
-/// use it.
-macro_rules! format_help {
-    () => {
-        "
-
--format=json prints an object with the fields Verdict, Summary and Findings. Each finding has
-Subject, Verdict, Text and Mend. Verdict is ok, warning, unknown or broken. Mend is the suggested
-fix, and may be empty."
-    };
-}
-pub(crate) use format_help;
-
 /// Timeout of each request to the agent.
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 // Without a leader, `explain` and `doctor` must finish within two seconds. Port probes start only
 // after the agent has responded, so the request timeout and the probe timeouts add up.
 const _: () = assert!(RESPONSE_TIMEOUT.as_millis() + 2 * probe::PROBE_TIMEOUT.as_millis() < 2000);
@@ -75,7 +62,7 @@ const EXPIRY_WARNING_SECONDS: i64 = 30 * 24 * 3600;
 /// The severity of a finding, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// No problem was found.
     Ok,
     /// The checked component works, but needs attention.
@@ -89,27 +76,27 @@ pub(crate) enum Verdict {
 /// The result of one diagnostic check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Finding {
-    pub(crate) subject: &'static str,
-    pub(crate) verdict: Verdict,
+pub struct Finding {
+    pub subject: &'static str,
+    pub verdict: Verdict,
     /// One sentence that states the observation and its cause.
-    pub(crate) text: String,
+    pub text: String,
     /// The command or setting that fixes the problem. May be empty.
-    pub(crate) mend: String,
+    pub mend: String,
 }
 
 /// All findings, with the overall verdict and a summary.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct DiagnosisReport {
-    pub(crate) verdict: Verdict,
-    pub(crate) summary: String,
-    pub(crate) findings: Vec<Finding>,
+pub struct DiagnosisReport {
+    pub verdict: Verdict,
+    pub summary: String,
+    pub findings: Vec<Finding>,
 }
 
 /// A failure to fetch data from the agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum FetchError {
+pub enum FetchError {
     /// The token lacks this permission.
     Permission(String),
     /// The agent does not recognize the token.
@@ -123,7 +110,7 @@ pub(crate) enum FetchError {
 }
 
 /// The result of a request to the agent.
-pub(crate) type Fetched<T> = Result<T, FetchError>;
+pub type Fetched<T> = Result<T, FetchError>;
 
 impl Verdict {
     fn as_str(self) -> &'static str {
@@ -139,7 +126,7 @@ impl Verdict {
 impl Finding {
     /// Creates a finding. The caller must quote service and node names in `mend` with
     /// [`shell_quote`].
-    pub(crate) fn new(
+    pub fn new(
         verdict: Verdict,
         subject: &'static str,
         text: impl Into<String>,
@@ -153,12 +140,12 @@ impl Finding {
         Self { subject, verdict, text: printable(text.into()), mend: printable(mend.into()) }
     }
 
-    pub(crate) fn ok(subject: &'static str, text: impl Into<String>) -> Self {
+    pub fn ok(subject: &'static str, text: impl Into<String>) -> Self {
         Self::new(Verdict::Ok, subject, text, "")
     }
 
     /// Creates the finding for a check whose data could not be fetched.
-    pub(crate) fn unknown(subject: &'static str, missing: &FetchError) -> Self {
+    pub fn unknown(subject: &'static str, missing: &FetchError) -> Self {
         let mend = match missing {
             FetchError::Permission(_) | FetchError::UnknownToken => {
                 "pass a different token with -token or CONSUL_HTTP_TOKEN"
@@ -176,17 +163,14 @@ impl Finding {
 impl DiagnosisReport {
     /// Builds a report. `summary` receives the worst verdict and the text of the first finding with
     /// that verdict.
-    pub(crate) fn new(
-        findings: Vec<Finding>,
-        summary: impl FnOnce(Verdict, &str) -> String,
-    ) -> Self {
+    pub fn new(findings: Vec<Finding>, summary: impl FnOnce(Verdict, &str) -> String) -> Self {
         let worst = findings.iter().min_by_key(|finding| Reverse(finding.verdict));
         let (verdict, text) = worst.map_or((Verdict::Ok, ""), |it| (it.verdict, it.text.as_str()));
         Self { verdict, summary: summary(verdict, text), findings }
     }
 
     /// Prints the report in `format` (`json` or `pretty`) and returns the exit code.
-    pub(crate) fn print(&self, format: &str) -> anyhow::Result<ExitCode> {
+    pub fn print(&self, format: &str) -> anyhow::Result<ExitCode> {
         if format == "json" {
             output::print_json(self)?;
         } else {
@@ -227,7 +211,7 @@ impl fmt::Display for FetchError {
 
 /// Sends a GET request and returns the response, whatever its status. `path` must already be
 /// escaped.
-pub(crate) async fn send(client: &Client, path: &str, query: &[(&str, &str)]) -> Fetched<Answer> {
+pub async fn send(client: &Client, path: &str, query: &[(&str, &str)]) -> Fetched<Answer> {
     send_within(RESPONSE_TIMEOUT, client, path, query).await
 }
 
@@ -250,7 +234,7 @@ async fn send_within(
 ///
 /// # Errors
 /// Returns the reason if nothing responded or another program did.
-pub(crate) fn check_is_agent(ready: &Fetched<Answer>) -> Result<(), String> {
+pub fn check_is_agent(ready: &Fetched<Answer>) -> Result<(), String> {
     let response = match ready {
         Err(FetchError::NoResponse(reason)) => return Err(reason.clone()),
         Err(_) => return Ok(()),
@@ -271,7 +255,7 @@ pub(crate) fn check_is_agent(ready: &Fetched<Answer>) -> Result<(), String> {
 
 /// Fetches a JSON document. If ACLs filtered out every result, returns an error that names `needs`
 /// as the missing permission.
-pub(crate) async fn fetch<T: DeserializeOwned>(
+pub async fn fetch<T: DeserializeOwned>(
     client: &Client,
     path: &str,
     query: &[(&str, &str)],
@@ -281,7 +265,7 @@ pub(crate) async fn fetch<T: DeserializeOwned>(
 }
 
 /// Like [`fetch`], for a response that may have to cross the WAN.
-pub(crate) async fn fetch_with_timeout<T: DeserializeOwned>(
+pub async fn fetch_with_timeout<T: DeserializeOwned>(
     limit: Duration,
     client: &Client,
     path: &str,
@@ -294,7 +278,7 @@ pub(crate) async fn fetch_with_timeout<T: DeserializeOwned>(
 
 /// Fetches a list that is only meaningful when complete. If ACLs filtered out any result, returns
 /// an error that names `needs` as the missing permission.
-pub(crate) async fn fetch_unfiltered<T: DeserializeOwned>(
+pub async fn fetch_unfiltered<T: DeserializeOwned>(
     client: &Client,
     path: &str,
     needs: &str,
@@ -306,13 +290,13 @@ pub(crate) async fn fetch_unfiltered<T: DeserializeOwned>(
     decode(check_status(response, needs))
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(response: Fetched<Answer>) -> Fetched<T> {
+pub fn decode<T: DeserializeOwned>(response: Fetched<Answer>) -> Fetched<T> {
     response?.json().map_err(|error| FetchError::Rejected(chain(&error)))
 }
 
 /// Returns an error if the response has an error status, or if it is empty because ACLs filtered
 /// out every result. In the second case, the error names `needs` as the missing permission.
-pub(crate) fn check_status(response: Answer, needs: &str) -> Fetched<Answer> {
+pub fn check_status(response: Answer, needs: &str) -> Fetched<Answer> {
     let (status, text) = (response.status, response.text());
     match status {
         StatusCode::FORBIDDEN if text.contains(UNVERIFIED_TOKEN) => {
@@ -337,7 +321,7 @@ pub(crate) fn check_status(response: Answer, needs: &str) -> Fetched<Answer> {
 }
 
 /// Returns whether ACLs filtered out results, or may have done so for an anonymous caller.
-pub(crate) fn is_filtered(response: &Answer) -> bool {
+pub fn is_filtered(response: &Answer) -> bool {
     [FILTERED_HEADER, MAY_BE_FILTERED_HEADER]
         .iter()
         .any(|name| response.headers.contains_key(*name))
@@ -345,20 +329,20 @@ pub(crate) fn is_filtered(response: &Answer) -> bool {
 
 /// Returns how many seconds the responder's clock is ahead of the local clock, accurate to one
 /// second. Must be called right after the response arrives.
-pub(crate) fn clock_ahead(response: &Answer) -> Option<i64> {
+pub fn clock_ahead(response: &Answer) -> Option<i64> {
     let date = response.headers.get(DATE)?.to_str().ok()?;
     let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?;
     Some(date.as_second() - now())
 }
 
 /// Returns the current time in Unix seconds.
-pub(crate) fn now() -> i64 {
+pub fn now() -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
 }
 
 /// Reports the expiry of a certificate that is not renewed automatically.
-pub(crate) fn expiry_finding(
+pub fn expiry_finding(
     subject: &'static str,
     what: &str,
     end: i64,
@@ -376,7 +360,7 @@ pub(crate) fn expiry_finding(
 }
 
 /// Reports the expiry of the mesh's active root certificate.
-pub(crate) fn root_expiry(roots: &CaRootList, now: i64) -> Option<Finding> {
+pub fn root_expiry(roots: &CaRootList, now: i64) -> Option<Finding> {
     let active = roots.roots.iter().find(|root| root.id == roots.active_root_id)?;
     let at = active.not_after.parse::<jiff::Timestamp>().ok()?.as_second();
     let mend = "rotate it: run lictor connect ca set-config with a new PrivateKey and RootCert, \
@@ -389,24 +373,20 @@ pub(crate) fn root_expiry(roots: &CaRootList, now: i64) -> Option<Finding> {
 ///
 /// A failed request returns an empty list. Older servers do not have the endpoint, and unresponsive
 /// servers are reported by other checks.
-pub(crate) async fn unapplied_entries(client: &Client) -> Vec<UnappliedEntry> {
+pub async fn unapplied_entries(client: &Client) -> Vec<UnappliedEntry> {
     let report: Fetched<unapplied::Report> = fetch(client, REPORT_PATH, &[], "").await;
     report.unwrap_or_default().entries
 }
 
 /// Returns whether `entry` only repeats a problem on the path to `service`.
-pub(crate) fn repeats_missing_link(
-    entry: &UnappliedEntry,
-    cause: PathCause,
-    service: &str,
-) -> bool {
+pub fn repeats_missing_link(entry: &UnappliedEntry, cause: PathCause, service: &str) -> bool {
     entry.cause == UnappliedCause::UnlinkedDestination
         && cause == PathCause::UnlinkedDestination
         && entry.name.eq_ignore_ascii_case(service)
 }
 
 /// Returns a warning for each config entry that is not fully applied, up to a limit.
-pub(crate) fn unapplied_findings<'a>(
+pub fn unapplied_findings<'a>(
     entries: impl IntoIterator<Item = &'a UnappliedEntry>,
 ) -> Vec<Finding> {
     let warning =
@@ -443,7 +423,7 @@ pub(crate) fn unapplied_findings<'a>(
 }
 
 /// Formats a duration in one suitable unit, for example `3 days`.
-pub(crate) fn format_duration(seconds: i64) -> String {
+pub fn format_duration(seconds: i64) -> String {
     let seconds = seconds.unsigned_abs();
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -455,21 +435,21 @@ pub(crate) fn format_duration(seconds: i64) -> String {
 
 /// Prepares text from another program for display: keeps the first line, removes Rust-specific
 /// wording and truncates the result.
-pub(crate) fn one_line(text: &str) -> String {
+pub fn one_line(text: &str) -> String {
     let line = text.trim().lines().next().unwrap_or_default();
     prefix(&plain(line), MAX_TEXT_BYTES).to_owned()
 }
 
 /// Like [`one_line`], for the error in a proxy's report. It is not shortened further, because it
 /// ends with its fix.
-pub(crate) fn reported_line(error: &str) -> String {
+pub fn reported_line(error: &str) -> String {
     let line = error.trim().lines().next().unwrap_or_default();
     prefix(&plain(line), MAX_REPORTED_TEXT_BYTES).to_owned()
 }
 
 /// Quotes a name for a shell. Service names are untrusted, and users paste suggested fixes into
 /// terminals.
-pub(crate) fn shell_quote(name: &str) -> Cow<'_, str> {
+pub fn shell_quote(name: &str) -> Cow<'_, str> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:@%+=,".contains(&byte);
     if !name.is_empty() && name.bytes().all(is_plain) {
         return name.into();

@@ -22,13 +22,16 @@ const COMMAND_SECTIONS: [(&str, &[&str]); 6] = [
         &["services", "catalog", "connect", "intention", "config", "maint", "resolve", "claims"],
     ),
     ("Data and automation", &["kv", "lock", "template", "watch", "event", "exec"]),
-    ("Cluster", &["members", "join", "leave", "force-leave", "operator", "snapshot", "rtt"]),
+    (
+        "Cluster",
+        &["members", "join", "leave", "force-leave", "operator", "peering", "snapshot", "rtt"],
+    ),
     ("Security", &["acl", "join-token", "login", "logout", "tls", "keygen", "keyring"]),
     ("Tools", &["validate", "reload", "monitor", "info", "debug", "completion", "version"]),
 ];
 
 /// Summaries for `lictor -h` of the top-level words that only group subcommands, such as `kv`.
-const COMMAND_GROUP_SUMMARIES: [(&str, &str); 12] = [
+const COMMAND_GROUP_SUMMARIES: [(&str, &str); 13] = [
     ("acl", "Manage ACL tokens, policies, roles and auth methods"),
     ("catalog", "List datacenters, nodes and services"),
     ("cluster", "Set up this machine as an agent of a secure cluster"),
@@ -38,17 +41,15 @@ const COMMAND_GROUP_SUMMARIES: [(&str, &str); 12] = [
     ("join-token", "Manage the tokens with which new agents join"),
     ("kv", "Read and write the key/value store"),
     ("operator", "Manage Raft peers, autopilot and replication"),
-    ("services", "Register and deregister services"),
+    ("peering", "Share services with other clusters"),
+    ("services", "Register, deregister and export services"),
     ("snapshot", "Back up and restore the cluster state"),
     ("tls", "Create TLS certificates for agents"),
 ];
 
-const NO_PEERING_MESSAGE: &str = "Cluster peering is not supported. For service discovery across \
-                                  datacenters, use WAN federation; see docs/vms/datacenters.md.";
-
 /// Commands of Consul and Consul Enterprise that lictor does not implement. Each element holds the
 /// words of a command and a message that names the alternative.
-const UNSUPPORTED_CONSUL_COMMANDS: [(&str, &str); 11] = [
+const UNSUPPORTED_CONSUL_COMMANDS: [(&str, &str); 8] = [
     ("connect envoy pipe-bootstrap", "Run 'lictor connect envoy -sidecar-for SERVICE'."),
     ("license", "No license key is needed."),
     (
@@ -58,10 +59,7 @@ const UNSUPPORTED_CONSUL_COMMANDS: [(&str, &str); 11] = [
     ),
     ("operator area", "Connect datacenters with WAN federation; see docs/vms/datacenters.md."),
     ("partition", "Only the partition \"default\" exists. Run a separate datacenter instead."),
-    ("peering", NO_PEERING_MESSAGE),
     ("resource", "The resource API is not supported. Manage config entries with 'lictor config'."),
-    ("services export", NO_PEERING_MESSAGE),
-    ("services exported-services", NO_PEERING_MESSAGE),
     ("snapshot agent", "Run 'lictor snapshot save' on a schedule; see docs/operations/backup.md."),
     (
         "troubleshoot",

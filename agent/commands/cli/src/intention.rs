@@ -6,7 +6,7 @@ pub mod inspect;
 mod observation;
 pub mod plan;
 mod replication_lag;
-pub(crate) mod request_flags;
+pub mod request_flags;
 mod resources;
 pub mod suggest;
 mod syntax;

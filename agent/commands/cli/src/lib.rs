@@ -1,6 +1,6 @@
 //! The CLI framework, with Go-style flags and Consul's exit codes, and every command that only
-//! needs the HTTP API or no agent at all. Commands that need agent code are in the `lictor` crate,
-//! which runs both sets.
+//! needs the HTTP API or no agent at all. `doctor`, `explain` and `top` are in
+//! `lictor_diagnostics`. Commands that need agent code are in the `lictor` crate, which runs all.
 //!
 //! To add a command, write a `clap::Args` struct that implements [`Subcommand`], add it to
 //! [`COMMANDS`], and add a row to `tests/security/cli.txt`. Parsing, `-h` and shell completion are
@@ -18,11 +18,9 @@ pub mod claims;
 pub mod config;
 pub mod connect;
 pub mod debug;
-mod diagnosis;
-pub mod doctor;
+pub mod diagnosis;
 pub mod event;
 pub mod exec;
-pub mod explain;
 mod help;
 mod hints;
 pub mod info;
@@ -37,6 +35,7 @@ pub mod maint;
 pub mod members;
 pub mod monitor;
 pub mod operator;
+pub mod peering;
 pub mod requests;
 pub mod resolve;
 pub mod rtt;
@@ -44,8 +43,7 @@ pub mod services;
 mod session;
 pub mod template;
 pub mod tls;
-pub mod top;
-mod traffic_api;
+pub mod traffic_api;
 pub mod version;
 
 use std::{future::Future, pin::Pin, process::ExitCode};
@@ -175,10 +173,8 @@ pub static COMMANDS: &[CommandEntry] = &[
     command_entry::<connect::ca::SetConfigCommand>(),
     command_entry::<connect::expose::ExposeCommand>(),
     command_entry::<debug::DebugCommand>(),
-    command_entry::<doctor::DoctorCommand>(),
     command_entry::<event::EventCommand>(),
     command_entry::<exec::ExecCommand>(),
-    command_entry::<explain::ExplainCommand>(),
     command_entry::<requests::ForceLeaveCommand>(),
     command_entry::<info::InfoCommand>(),
     command_entry::<init::InitCommand>(),
@@ -219,15 +215,22 @@ pub static COMMANDS: &[CommandEntry] = &[
     command_entry::<operator::replication::follow_ca::FollowCaCommand>(),
     command_entry::<operator::replication::status::StatusCommand>(),
     command_entry::<operator::usage::InstancesCommand>(),
+    command_entry::<peering::DeleteCommand>(),
+    command_entry::<peering::EstablishCommand>(),
+    command_entry::<peering::ExportedServicesCommand>(),
+    command_entry::<peering::GenerateTokenCommand>(),
+    command_entry::<peering::ListCommand>(),
+    command_entry::<peering::ReadCommand>(),
     command_entry::<requests::ReloadCommand>(),
     command_entry::<resolve::ResolveCommand>(),
     command_entry::<rtt::RttCommand>(),
     command_entry::<services::DeregisterCommand>(),
+    command_entry::<peering::exports::ExportCommand>(),
+    command_entry::<peering::exports::ListCommand>(),
     command_entry::<services::RegisterCommand>(),
     command_entry::<template::TemplateCommand>(),
     command_entry::<tls::ca::CreateCommand>(),
     command_entry::<tls::cert::CreateCommand>(),
-    command_entry::<top::TopCommand>(),
     command_entry::<version::VersionCommand>(),
 ];
 
@@ -411,10 +414,8 @@ mod tests {
     #[test]
     fn flags_after_arguments_are_parsed_forwarded_or_rejected() {
         for (line, is_accepted) in [
-            ("top api -once -format json", true),
             ("intention suggest api -format yaml", true),
             ("intention plan - -default-deny", true),
-            ("explain web api -path /admin", true),
             ("claims qualify shop -force", true),
             ("kv put key -cas", true),
             ("lock jobs backup -verbose", true),
@@ -444,10 +445,10 @@ mod tests {
             ["datacenter", "stale"]
                 .map(|name| command.get_arguments().any(|arg| arg.get_long() == Some(name)))
         };
-        for path in ["doctor", "maint", "monitor"] {
+        for path in ["maint", "monitor"] {
             assert_eq!(takes(path), [false, false], "{path}");
         }
-        for path in ["catalog nodes", "event", "exec", "explain", "kv get", "members"] {
+        for path in ["catalog nodes", "event", "exec", "kv get", "members"] {
             assert_eq!(takes(path), [true, true], "{path}");
         }
     }

@@ -84,7 +84,7 @@ Examples:
     }
 }
 
-pub(crate) fn is_server(tags: &BTreeMap<String, String>) -> bool {
+pub fn is_server(tags: &BTreeMap<String, String>) -> bool {
     tags.get(TAG_ROLE).is_some_and(|role| role == ROLE_SERVER)
 }
 

@@ -13,7 +13,7 @@ const MAX_LISTED_PROXIES: usize = 5;
 const MAX_LISTED_DATACENTERS: usize = 5;
 
 /// Decodes a successful response of a traffic endpoint.
-pub(crate) fn decode_response<T: DeserializeOwned>(response: Answer) -> anyhow::Result<T> {
+pub fn decode_response<T: DeserializeOwned>(response: Answer) -> anyhow::Result<T> {
     ensure!(
         response.status != StatusCode::NOT_FOUND,
         "the agent or its servers do not record traffic (status 404). Upgrade the servers, the \
@@ -23,7 +23,7 @@ pub(crate) fn decode_response<T: DeserializeOwned>(response: Answer) -> anyhow::
 }
 
 /// Names the proxies that do not report, or their services if there are many.
-pub(crate) fn describe_silent_proxies(coverage: &Coverage) -> Option<String> {
+pub fn describe_silent_proxies(coverage: &Coverage) -> Option<String> {
     let silent = &coverage.silent_proxies;
     let list = match silent.len() {
         0 => return None,
@@ -41,7 +41,7 @@ pub(crate) fn describe_silent_proxies(coverage: &Coverage) -> Option<String> {
 }
 
 /// Lists the first datacenters, and counts the others.
-pub(crate) fn list_datacenters(names: &[&str]) -> String {
+pub fn list_datacenters(names: &[&str]) -> String {
     join_first(names, MAX_LISTED_DATACENTERS)
 }
 

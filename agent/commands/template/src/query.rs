@@ -1,6 +1,6 @@
 //! Template queries: their syntax, and the HTTP API request for each.
 //!
-//! Namespaces, partitions and peers are not supported.
+//! Namespaces and partitions are not supported.
 
 mod records;
 mod response;
@@ -60,27 +60,34 @@ pub struct Query {
     tag: String,
     datacenter: String,
     near: String,
+    peer: String,
     /// Health states to include, for example `passing` or `any`.
     states: Vec<String>,
 }
 
 impl Query {
-    /// Parses a query string of the form `tag.name@datacenter~near|states`. Each kind supports a
-    /// subset of these parts.
+    /// Parses a query string of the form `tag.name?peer=p@datacenter~near|states`. Each kind
+    /// supports a subset of these parts.
     pub(crate) fn parse(kind: Kind, written: &str) -> Result<Self, String> {
         let mut rest = written;
         let is_service = matches!(kind, Kind::Connect | Kind::Service);
         let states = if is_service { states(split_suffix(&mut rest, '|'))? } else { Vec::new() };
         let near =
             if is_service || kind == Kind::Nodes { split_suffix(&mut rest, '~') } else { "" };
-        let mut datacenter = "";
+        let (mut datacenter, mut peer) = ("", "");
         if !matches!(kind, Kind::File | Kind::Leaf) {
             datacenter = split_suffix(&mut rest, '@');
             let tenancy = split_suffix(&mut rest, '?');
-            let is_default = |part: &str| matches!(part, "" | "ns=default" | "partition=default");
-            if rest.contains('?') || !tenancy.split('&').all(is_default) {
+            let mut is_supported = !rest.contains('?');
+            for part in tenancy.split('&') {
+                match part.strip_prefix("peer=") {
+                    Some(name) if is_service => peer = name,
+                    _ => is_supported &= matches!(part, "" | "ns=default" | "partition=default"),
+                }
+            }
+            if !is_supported {
                 return Err(format!(
-                    "{written:?} uses a namespace, partition or peer, which is unsupported"
+                    "{written:?} uses a namespace, partition or peer, which is unsupported here"
                 ));
             }
         }
@@ -95,15 +102,31 @@ impl Query {
         if matches!(kind, Kind::Key | Kind::Keys) {
             rest = rest.strip_prefix('/').unwrap_or(rest);
         }
-        let [name, tag, datacenter, near] = [rest, tag, datacenter, near].map(str::to_owned);
-        Ok(Self { kind, name, vault: None, waits_for_data: false, tag, datacenter, near, states })
+        let [name, tag, datacenter, near, peer] =
+            [rest, tag, datacenter, near, peer].map(str::to_owned);
+        Ok(Self {
+            kind,
+            name,
+            vault: None,
+            waits_for_data: false,
+            tag,
+            datacenter,
+            near,
+            peer,
+            states,
+        })
     }
 
     /// Returns the endpoint and the query parameters of the HTTP request. If the endpoint ends in a
     /// slash, the caller appends the query's name.
     pub fn request(&self) -> (&'static str, Vec<(&'static str, &str)>) {
-        let texts =
-            [("dc", &self.datacenter), ("near", &self.near), ("tag", &self.tag)].into_iter();
+        let texts = [
+            ("dc", &self.datacenter),
+            ("near", &self.near),
+            ("peer", &self.peer),
+            ("tag", &self.tag),
+        ]
+        .into_iter();
         let texts = texts.filter(|(_, text)| !text.is_empty());
         let mut parameters: Vec<_> = texts.map(|(name, text)| (name, text.as_str())).collect();
         if self.states == ["passing"] {

@@ -107,7 +107,7 @@ impl ResponseSections {
         let mut answer = Self::default();
         let mut servers = Vec::new();
         for node in name_servers(state, rng) {
-            let Some(name) = record::node_name(context.zone, context.domain, &node.name) else {
+            let Some(name) = record::node_name(context.zone, context.domain, node) else {
                 continue;
             };
             for ip in IpAddresses::of_node(node).each() {
@@ -131,7 +131,7 @@ impl ResponseSections {
         let AnswerContext { zone, domain, owner, .. } = *context;
         let names = owners.iter().filter_map(|found| match found {
             AddressOwner::Node(node) => {
-                Some((record::node_name(zone, domain, &node.name)?, zone.node_ttl()))
+                Some((record::node_name(zone, domain, node)?, zone.node_ttl()))
             }
             AddressOwner::Service { name, qualified } => {
                 let target = match qualified {
@@ -250,7 +250,7 @@ impl ResponseSections {
     }
 
     fn add_node_meta(&mut self, at: usize, node: &Node, context: &AnswerContext<'_>) {
-        if let Some(name) = record::node_name(context.zone, context.domain, &node.name) {
+        if let Some(name) = record::node_name(context.zone, context.domain, node) {
             let meta = record::node_meta_txt_records(&name, context.zone.node_ttl(), node);
             self.additional.extend(meta.map(|txt| (at, txt)));
         }
@@ -283,7 +283,7 @@ fn srv_target(instance: &Instance<'_>, context: &AnswerContext<'_>) -> Option<(N
     }
     let ip = instance.ips.each().next()?;
     if instance.service.address.is_empty() {
-        let name = record::node_name(zone, domain, &instance.node.name)?;
+        let name = record::node_name(zone, domain, instance.node)?;
         return Some((name, IpAddresses::of_node(instance.node)));
     }
     Some((record::address_name(zone, domain, ip)?, ip.into()))

@@ -18,7 +18,7 @@ use lictor_api::{
 };
 use lictor_core::{
     acl::{Access, Caller, ListedAs},
-    state::{Claims, Instance, State},
+    state::{Catalog, Claims, Instance, State},
 };
 use lictor_mesh::gateway;
 use rand::{Rng, seq::SliceRandom};
@@ -64,16 +64,16 @@ pub fn lookup<'s>(
         let is_virtual = matches!(question.subject, Subject::Virtual(_));
         return if is_virtual { LookupResult::Empty } else { LookupResult::Nothing };
     };
+    let Some((catalog, viewer)) = select_catalog(state, viewer, question) else {
+        // The response must not reveal whether the peer exists.
+        let is_suffix = question.subject == Subject::Branch;
+        return if is_suffix { LookupResult::Branch } else { LookupResult::Nothing };
+    };
     let (name, only_passing) = (&*service, zone.settings.only_passing);
     match &question.subject {
-        Subject::Node(node) => lookup_node(state, viewer, node),
+        Subject::Node(node) => lookup_node(catalog, viewer, node),
         Subject::Service { tag: None, .. } => {
-            match healthy_instances(
-                state.catalog.service_instances(name),
-                viewer,
-                only_passing,
-                rng,
-            ) {
+            match healthy_instances(catalog.service_instances(name), viewer, only_passing, rng) {
                 // A name such as `_tcp.service.consul` must not get NXDOMAIN, because it is a
                 // suffix of `_web._tcp.service.consul`.
                 LookupResult::Nothing if name.starts_with('_') => LookupResult::Branch,
@@ -81,7 +81,7 @@ pub fn lookup<'s>(
             }
         }
         Subject::Service { tag: Some(tag), .. } => {
-            let tagged = state.catalog.service_instances(name).filter(|instance| {
+            let tagged = catalog.service_instances(name).filter(|instance| {
                 instance.service.tags.iter().any(|own| own.eq_ignore_ascii_case(tag))
             });
             // No instance has this tag, but the name still exists in DNS if it is a suffix of a
@@ -94,20 +94,20 @@ pub fn lookup<'s>(
                     && (has_ports || tags.iter().any(|own| is_subdomain(own, tag)))
             };
             match healthy_instances(tagged, viewer, only_passing, rng) {
-                LookupResult::Nothing if state.catalog.service_instances(name).any(is_above) => {
+                LookupResult::Nothing if catalog.service_instances(name).any(is_above) => {
                     LookupResult::Branch
                 }
                 found => found,
             }
         }
         Subject::Port { port, .. } => {
-            let instances = state.catalog.service_instances(name);
+            let instances = catalog.service_instances(name);
             let with_port = instances.filter(|found| found.service.port_called(port).is_some());
             healthy_instances(with_port, viewer, only_passing, rng)
         }
         Subject::Connect(_) => {
             let sees_link = may_read_service(viewer, name);
-            let endpoints = state.catalog.connect_instances_and_gateways(name);
+            let endpoints = catalog.connect_instances_and_gateways(name);
             let endpoints =
                 endpoints.filter(|it| sees_link || it.service.mesh_destination().is_some());
             let visible =
@@ -122,7 +122,7 @@ pub fn lookup<'s>(
         Subject::Address(ip) => LookupResult::Address(*ip),
         Subject::Virtual(_) => {
             let is_seen = may_read_service(viewer, name);
-            let address = state.catalog.virtual_address(name).filter(|_| is_seen);
+            let address = catalog.virtual_address(name).filter(|_| is_seen);
             address.map_or(LookupResult::Empty, LookupResult::Virtual)
         }
         Subject::Domain | Subject::Branch => LookupResult::Branch,
@@ -138,13 +138,24 @@ pub fn lookup<'s>(
     }
 }
 
-fn lookup_node<'s>(state: &'s State, viewer: Option<&Caller>, name: &str) -> LookupResult<'s> {
-    if let Some(node) = state.catalog.node(name).filter(|node| may_read_node(viewer, node)) {
+/// Returns the queried catalog and its filter, or `None` if it is unknown or hidden.
+fn select_catalog<'s, 'v>(
+    state: &'s State,
+    viewer: Option<&'v Caller>,
+    question: &Question<'_>,
+) -> Option<(&'s Catalog, Option<&'v Caller>)> {
+    let Some(peer) = question.peer else { return Some((&state.catalog, viewer)) };
+    let imports = state.peerings.imports(&fold(peer))?;
+    viewer.is_none_or(Caller::may_read_imports).then_some((&imports.catalog, None))
+}
+
+fn lookup_node<'s>(catalog: &'s Catalog, viewer: Option<&Caller>, name: &str) -> LookupResult<'s> {
+    if let Some(node) = catalog.node(name).filter(|node| may_read_node(viewer, node)) {
         return LookupResult::Node(node);
     }
     // No node has this name. The name still exists in DNS if it is a suffix of a node's name. For
     // example, `example.node.consul` exists if there is a node `front.workshop.example`.
-    let mut below = state.catalog.nodes_with_name_suffix(name);
+    let mut below = catalog.nodes_with_name_suffix(name);
     if below.any(|node| may_read_node(viewer, node)) {
         LookupResult::Branch
     } else {

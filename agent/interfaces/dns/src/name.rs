@@ -8,6 +8,8 @@
 //! A service lookup may also have a namespace, as in `web.service.prod.ns.consul`. Its datacenter
 //! is then written `dc1.dc`, before or after the namespace. A namespace may be named like a
 //! keyword, and a datacenter may be named `ns`. [`choose_reading`] decides between the two.
+//!
+//! A name that ends in `east.peer` refers to the imports of the peer `east`.
 
 use std::{
     borrow::Cow,
@@ -15,7 +17,7 @@ use std::{
 };
 
 use hickory_proto::rr::Name;
-use lictor_api::namespace::is_namespace_name;
+use lictor_api::namespace::{is_namespace_name, qualify};
 use lictor_core::state::Claims;
 
 use super::Zone;
@@ -24,6 +26,8 @@ use super::Zone;
 pub(super) const NAMESPACE_LABEL: &str = "ns";
 /// The label that follows a datacenter, as in `dc1.dc`.
 pub(super) const DATACENTER_LABEL: &str = "dc";
+/// The label that follows a peer, as in `east.peer`.
+pub(super) const PEER_LABEL: &str = "peer";
 
 /// The part of the DNS namespace that contains a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +51,7 @@ pub struct Question<'q> {
     /// The datacenter, if the name has one.
     pub datacenter: Option<&'q str>,
     pub namespace: Option<&'q str>,
+    pub peer: Option<&'q str>,
     pub subject: Subject<'q>,
     /// Whether the name is an empty non-terminal if its datacenter is unknown. For example,
     /// `service.ingress.ns.consul` is also a suffix of the names in the namespace `ingress`.
@@ -55,7 +60,14 @@ pub struct Question<'q> {
 
 impl<'q> Question<'q> {
     fn new(domain: &'q Name, datacenter: Option<&'q str>, subject: Subject<'q>) -> Self {
-        Self { domain, datacenter, namespace: None, subject, is_namespace_suffix: false }
+        Self {
+            domain,
+            datacenter,
+            namespace: None,
+            peer: None,
+            subject,
+            is_namespace_suffix: false,
+        }
     }
 
     /// Returns the queried datacenter if it differs from the agent's datacenter.
@@ -80,6 +92,9 @@ impl<'q> Question<'q> {
     pub fn catalog_name(&self, claims: &Claims) -> Option<Cow<'q, str>> {
         let service = self.service();
         match self.namespace {
+            Some(namespace) if !service.is_empty() && self.peer.is_some() => {
+                Some(Cow::Owned(qualify(service, namespace).to_string()))
+            }
             Some(namespace) if !service.is_empty() => {
                 claims.resolve(service, namespace).map(Cow::Owned)
             }
@@ -88,8 +103,7 @@ impl<'q> Question<'q> {
     }
 
     /// COMPAT: in `<service>.virtual.<label>.consul`, a label other than the local datacenter names
-    /// a cluster peer. Cluster peering is not supported, and virtual IPs are local to one
-    /// datacenter.
+    /// a cluster peer. Imported services have no virtual IPs.
     fn names_peer(&self, zone: &Zone) -> bool {
         matches!(self.subject, Subject::Virtual(_)) && self.other_datacenter(zone).is_some()
     }
@@ -165,8 +179,34 @@ fn parse_question<'q>(
     let namespaced = parse_with_namespace(domain, &labels).filter(is_supported);
     match (plain, namespaced) {
         (Some(plain), Some(namespaced)) => choose_reading(zone, plain, namespaced),
-        (plain, namespaced) => plain.or(namespaced).unwrap_or(malformed),
+        // `peer.consul` is a suffix of the names of all peers.
+        (Some(plain), None) if matches!(labels[..], [word] if is_peer_label(word)) => {
+            Question { is_namespace_suffix: true, ..plain }
+        }
+        (plain, namespaced) => {
+            plain.or(namespaced).or_else(|| parse_with_peer(domain, &labels)).unwrap_or(malformed)
+        }
     }
+}
+
+fn is_peer_label(label: &str) -> bool {
+    label.eq_ignore_ascii_case(PEER_LABEL)
+}
+
+/// Parses a lookup of a peer's service or node, or a suffix of one.
+fn parse_with_peer<'q>(domain: &'q Name, labels: &[&'q str]) -> Option<Question<'q>> {
+    let [rest @ .., peer, label] = labels else { return None };
+    let is_local = |question: &Question<'_>| question.datacenter.is_none();
+    let namespaced = || parse_with_namespace(domain, rest).filter(is_local);
+    let question = parse_without_namespace(domain, rest).filter(is_local).or_else(namespaced)?;
+    let subject = match question.subject {
+        _ if !is_peer_label(label) => return None,
+        Subject::Domain => Subject::Branch,
+        Subject::Ingress(_) | Subject::Virtual(_) => return None,
+        Subject::PreparedQuery(_) | Subject::Address(_) => return None,
+        subject => subject,
+    };
+    Some(Question { peer: Some(peer), subject, ..question })
 }
 
 /// Chooses the meaning of a name that is valid with and without a namespace. For example,

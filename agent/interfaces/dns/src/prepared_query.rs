@@ -74,7 +74,8 @@ impl PreparedQueryExecution<'_> {
                 return general::encode_servfail(request, zone, &mut out).ok().map(|()| out);
             }
         };
-        let wan = self.wan || zone.wan && found.datacenter != zone.datacenter;
+        let wan = found.peer_name.is_empty()
+            && (self.wan || zone.wan && found.datacenter != zone.datacenter);
         let zone = zone_for_result(&found, zone);
         let state = executor.store.snapshot();
         let (now, viewer) = (unix_seconds(), viewer.as_ref());

@@ -112,8 +112,12 @@ pub fn split_txt_strings(text: &str) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Returns the DNS name of a node: `<node>.node.<dc>.<domain>.`
-pub fn node_name(zone: &Zone, domain: &Name, node: &str) -> Option<Name> {
-    name_in_domain(domain, node.split('.').chain(["node", zone.datacenter.as_str()]))
+pub fn node_name(zone: &Zone, domain: &Name, node: &Node) -> Option<Name> {
+    let labels = node.name.split('.').chain(["node"]);
+    match node.peer_name.as_str() {
+        "" => name_in_domain(domain, labels.chain([zone.datacenter.as_str()])),
+        peer => name_in_domain(domain, labels.chain([peer, crate::name::PEER_LABEL])),
+    }
 }
 
 /// Returns the DNS name of a service: `<service>.service.<dc>.<domain>.`

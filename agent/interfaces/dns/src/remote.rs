@@ -4,7 +4,8 @@
 //! A client agent answers node and service queries from views. A view is a cached copy of the
 //! catalog data for one node or service, which the servers keep up to date. The first query for a
 //! name subscribes to its view. Rare queries are forwarded to a server unchanged: SOA, NS, PTR,
-//! ingress gateways, prepared queries, unknown nodes, and CNAMEs that point into the served domain.
+//! ingress gateways, prepared queries, peers, unknown nodes, and CNAMEs that point into the served
+//! domain.
 //!
 //! The view of a service in a qualified namespace includes that namespace's claim. A query for any
 //! other namespace except `default` is forwarded too, because it depends on other claims.
@@ -151,6 +152,9 @@ impl AnswerSource {
         if question.other_datacenter(zone).is_some() {
             return Self::OtherDatacenter;
         }
+        if question.peer.is_some() {
+            return Self::Server;
+        }
         let namespace = question.namespace.unwrap_or(namespace::DEFAULT);
         let service = namespace::qualify(question.service(), namespace);
         match view_for(&question.subject, &service) {
@@ -233,7 +237,7 @@ fn view_for(subject: &Subject<'_>, service: &str) -> Option<View> {
 /// query.
 fn wan_view(state: &State, scope: &Scope<'_>, zone: &Zone) -> Option<State> {
     let Scope::Inside(question) = scope else { return None };
-    if question.other_datacenter(zone).is_some() {
+    if question.other_datacenter(zone).is_some() || question.peer.is_some() {
         return None;
     }
     let view = view_for(&question.subject, &question.catalog_name(&state.claims)?)?;

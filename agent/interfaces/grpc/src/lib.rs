@@ -16,6 +16,7 @@ mod gateway;
 mod identity;
 mod mesh;
 mod mesh_service;
+mod peering;
 mod recordings;
 mod registration;
 mod relay;
@@ -129,6 +130,7 @@ pub fn service(agent: Arc<Agent>, shutdown: CancellationToken) -> Routes {
     let xds = framing::HandlerService(xds);
     let mesh = framing::HandlerService(Arc::new(mesh::Mesh::new(agent.clone(), shutdown)));
     routes
+        .add_service(audited(&agent, framing::HandlerService(peering::PeerService(agent.clone()))))
         .add_service(audited(&agent, with_tickets(&agent, mesh)))
         .add_service(audited(&agent, with_tickets(&agent, traffic)))
         .add_service(audited(&agent, with_tickets(&agent, xds)))

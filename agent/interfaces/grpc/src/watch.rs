@@ -435,7 +435,7 @@ fn find_query(
     topics: &mut WatchSet,
     name: &str,
 ) -> Result<FoundQuery, String> {
-    let query = prepared_query::resolve(state, name).map_err(|error| error.to_string())?;
+    let query = prepared_query::resolve_upstream(state, name).map_err(|error| error.to_string())?;
     if !query.token.is_empty() {
         acl.watch(state, &acl::hash(query.token.expose()), topics);
     }

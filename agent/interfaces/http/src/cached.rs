@@ -70,10 +70,11 @@ pub(super) fn is_cache_requested(route: &Route, request: &Request) -> bool {
 }
 
 /// Returns the cached view (a local copy of a service's instances) that can serve the request, if
-/// any. Requests that need network coordinates or config entries must go to a server.
+/// any. Requests that need network coordinates, config entries or imports must go to a server.
 fn view_for_request(route: &Route, request: &Request) -> Option<View> {
     let parameters = ["consistent", "near", "merge-central-config"];
-    let needs_server = parameters.iter().any(|parameter| request.has(parameter));
+    let needs_server = parameters.iter().any(|parameter| request.has(parameter))
+        || request.param("peer").is_some_and(|peer| !peer.is_empty());
     if needs_server || !is_cache_requested(route, request) || request.tail().is_empty() {
         return None;
     }

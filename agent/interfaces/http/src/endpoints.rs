@@ -22,6 +22,7 @@ mod kv;
 mod near;
 mod operator;
 mod other_servers;
+mod peering;
 mod pprof;
 mod prepared_query;
 pub(crate) mod rebuild;

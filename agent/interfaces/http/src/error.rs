@@ -53,6 +53,7 @@ use lictor_local::RegistrationError;
 use lictor_membership::{KeyringError, SendError};
 use lictor_mesh::{intention::InvalidIntention, qualification::QualificationError};
 use lictor_node::{IncompleteState, MissingIntentions, events::FireError};
+use lictor_peering::PeeringError;
 use lictor_server::{
     ServerError, archive::ArchiveError, ca::CaError, replication::ReplicationError,
 };
@@ -535,6 +536,12 @@ errors! {
     );
     /// A match request has more `?name=` parameters than this limit.
     TooManyNames(usize) = BAD_REQUEST("Refusing to match more than {0} names at once");
+    /// A peering cannot be created.
+    Peering(#[from] PeeringError) = BAD_REQUEST("{0}");
+    /// No peering has this name.
+    NoPeering(String) = NOT_FOUND("Peering not found for {0:?}");
+    /// The path has no peer name.
+    MissingPeerName = BAD_REQUEST("Must specify a name to fetch.");
     /// A name is in a namespace or partition that does not exist.
     IntentionName { parameter: &'static str, value: String } = BAD_REQUEST(
         "error parsing {parameter} {value:?}: the mesh has no such namespace or partition, or the namespace has no such service; see lictor claims"
@@ -550,6 +557,12 @@ impl HttpError {
             Self::Event(error) => wrapped::event_status(error),
             Self::Follow(error) => wrapped::log_stream_status(error),
             Self::Server(error) => wrapped::server_status(error),
+            Self::Peering(PeeringError::Server(error)) => {
+                wrapped::server_status(error).or(Some(StatusCode::INTERNAL_SERVER_ERROR))
+            }
+            Self::Peering(
+                PeeringError::NoCa | PeeringError::Unreachable(_) | PeeringError::Exchange(_),
+            ) => Some(StatusCode::SERVICE_UNAVAILABLE),
             Self::Replication(error) => wrapped::replication_status(error),
             Self::Archive(ArchiveError::DiskFull) => Some(StatusCode::INSUFFICIENT_STORAGE),
             Self::Login(LoginError::Refused(_)) => Some(StatusCode::FORBIDDEN),

@@ -96,8 +96,8 @@ impl Context {
         Ok((meta, read(&state)))
     }
 
-    /// Like [`Self::read`], but also handles the catalog parameters. With `?peer=` the state is
-    /// empty, because cluster peering is not supported.
+    /// Like [`Self::read`], but also handles the catalog parameters. With `?peer=` the state has
+    /// only that peer's catalog.
     ///
     /// # Errors
     /// Also fails with [`HttpError::SamenessGroup`] for `?sg=`.
@@ -107,8 +107,19 @@ impl Context {
         topics: impl Into<WatchSet>,
         read: impl FnOnce(&State) -> T,
     ) -> Result<(QueryMeta, T), HttpError> {
-        let peer_state = empty_state_for_peer(request)?;
-        self.read(request, topics, |state| read(peer_state.as_ref().unwrap_or(state))).await
+        match requested_peer(request)? {
+            None => self.read(request, topics, read).await,
+            Some(peer) => {
+                let topics = topics.into().in_peer(peer);
+                self.read(request, topics, |state| read(&state.of_peer(peer))).await
+            }
+        }
+    }
+
+    /// Returns the caller that filters the result of [`Self::read_catalog`].
+    pub(super) fn catalog_viewer(&self, request: &Request) -> Result<Option<Caller>, HttpError> {
+        let is_imported = requested_peer(request)?.is_some();
+        Ok(self.viewer()?.map(|it| if is_imported { it.for_imports() } else { it }))
     }
 
     /// Returns the request's query options with the effective wait time.
@@ -190,19 +201,18 @@ impl Context {
         topics: WatchSet,
         write: ResponseBuilder<'_>,
     ) -> Result<Response, HttpError> {
-        let peer_state = empty_state_for_peer(request)?;
-        let write = |state: &State, viewer: Option<&Caller>| {
-            write(peer_state.as_ref().unwrap_or(state), viewer)
+        let peer = requested_peer(request)?;
+        let topics = peer.map(|peer| topics.in_peer(peer)).unwrap_or(topics);
+        let write = |state: &State, viewer: Option<&Caller>| match peer {
+            Some(peer) => write(&state.of_peer(peer), viewer.map(Caller::for_imports).as_ref()),
+            None => write(state, viewer),
         };
         self.respond(request, topics, &write).await
     }
 }
 
-/// Returns an empty state if the request names a cluster peer. Rejects sameness groups.
-fn empty_state_for_peer(request: &Request) -> Result<Option<State>, HttpError> {
-    let names = |parameter| request.param(parameter).is_some_and(|value| !value.is_empty());
-    if names("sg") {
-        return Err(HttpError::SamenessGroup);
-    }
-    Ok(names("peer").then(State::default))
+/// Rejects sameness groups.
+pub(super) fn requested_peer(request: &Request) -> Result<Option<&str>, HttpError> {
+    let named = |parameter| request.param(parameter).filter(|value| !value.is_empty());
+    named("sg").map_or(Ok(named("peer")), |_| Err(HttpError::SamenessGroup))
 }

@@ -12,6 +12,7 @@
 
 mod group;
 mod limits;
+mod peering;
 mod receive;
 mod respond;
 mod unread;
@@ -47,14 +48,16 @@ use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use super::{Api, Peer, body::BodyBudget, routes::Route};
+use super::{Api, HttpError, Peer, body::BodyBudget, routes::Route};
 use crate::connection::{HeaderLimits, ResponseFuture};
 use group::ListenerGroup;
 pub use limits::{ServerLimits, StreamLimit};
-use respond::capture_log_info;
+pub use peering::PeerConnection;
+use respond::{RequestPlan, capture_log_info};
 use unread::{CHUNK_BYTES, UnreadBudget};
 
 /// Timeout for the headers of the first request. Kept short, so that unused connections do not
@@ -96,8 +99,11 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// Time for a new connection to send its first bytes after shutdown starts. Clients do not retry a
 /// request that fails on a new connection.
 const FIRST_BYTES_GRACE: Duration = Duration::from_millis(250);
+const GRPC_GROUP: &str = "grpc";
 /// HTTP/2: interval between keep-alive pings.
 const HTTP2_PING_INTERVAL: Duration = Duration::from_secs(30);
+
+type Planner<'a> = dyn Fn(http::Request<Incoming>) -> Result<RequestPlan, HttpError> + Sync + 'a;
 
 /// A bound socket.
 pub enum Listener {
@@ -145,7 +151,10 @@ pub async fn serve(
     let mut limited = Vec::new();
     for (listeners, group) in [
         (listeners, ListenerGroup::new("http", bounds.connections)),
-        (grpc_listeners.unwrap_or_default(), ListenerGroup::new("grpc", bounds.grpc_connections)),
+        (
+            grpc_listeners.unwrap_or_default(),
+            ListenerGroup::new(GRPC_GROUP, bounds.grpc_connections),
+        ),
     ] {
         for listener in listeners {
             let (agent, group) = (server.agent.clone(), group.clone());
@@ -268,8 +277,16 @@ impl Server {
             }
             (Stream::Tls(stream, address, tls), Some(slot)) => Box::pin(async move {
                 // Boxed, so that the open connection does not keep the handshake's memory.
-                if let Some(stream) = Box::pin(self.handshake(&group, tls, stream)).await {
-                    self.serve_connection(stream, Peer::Tcp(address), true, slot).await;
+                match Box::pin(self.handshake(&group, tls, stream)).await {
+                    Some(stream)
+                        if peering::is_dialer(&group, stream.get_ref().1.server_name()) =>
+                    {
+                        Box::pin(self.serve_dialer(stream, address, slot)).await;
+                    }
+                    Some(stream) => {
+                        self.serve_connection(stream, Peer::Tcp(address), true, slot).await
+                    }
+                    None => {}
                 }
             }),
         }
@@ -282,7 +299,6 @@ impl Server {
         config: Option<Arc<rustls::ServerConfig>>,
         stream: TcpStream,
     ) -> Option<Box<tokio_rustls::server::TlsStream<TcpStream>>> {
-        let acceptor = tokio_rustls::TlsAcceptor::from(config?);
         let handshake_timeout = self.agent.config.load().limits.https_handshake_timeout;
         let mut first = [0];
         timeout(handshake_timeout, stream.peek(&mut first)).await.ok()?.ok()?;
@@ -292,7 +308,19 @@ impl Server {
             return None;
         }
         timeout(handshake_timeout, group.wait_for_handshake_turn()).await.ok()?;
-        match timeout(handshake_timeout, acceptor.accept(stream).into_fallible()).await.ok()? {
+        let accept = async {
+            let mut hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream);
+            let started = match (&mut hello).await {
+                Ok(started) => started,
+                Err(error) => return Some(Err((error, hello.take_io()?))),
+            };
+            let config = match peering::is_dialer(group, started.client_hello().server_name()) {
+                true => self.agent.tls.peering.load_full(),
+                false => config,
+            };
+            Some(started.into_stream(config?).into_fallible().await)
+        };
+        match timeout(handshake_timeout, accept).await.ok()?? {
             Ok(stream) => Some(Box::new(stream)),
             Err((error, mut stream)) => {
                 tracing::debug!(%error, "TLS handshake failed");
@@ -336,7 +364,8 @@ impl Server {
         // because no supported method starts with "PR".
         let is_http2 = first.len() > 1 && first.iter().zip(b"PRI ").all(|(sent, its)| sent == its);
         let ended = if is_http2 {
-            Box::pin(self.serve_http2(stream, deadline, peer, is_tls)).await
+            Box::pin(self.serve_http2(stream, deadline, &|it| self.plan_request(it, peer, is_tls)))
+                .await
         } else {
             let respond = |request: http::Request<Incoming>| -> ResponseFuture {
                 let logged = capture_log_info(&request);
@@ -357,8 +386,7 @@ impl Server {
         self: &Arc<Self>,
         stream: BufReader<Box<dyn crate::connection::Stream>>,
         deadline: Instant,
-        peer: Peer,
-        is_tls: bool,
+        plan: &Planner<'_>,
     ) -> hyper::Result<()> {
         let (has_request, unread) = (AtomicBool::new(false), UnreadBudget::new(self.unread_bytes));
         let closing = self.shutdown.child_token();
@@ -368,8 +396,8 @@ impl Server {
                 closing.cancel();
             }
             let logged = capture_log_info(&request);
-            let plan = self.plan_request(request, peer, is_tls);
-            let response = self.clone().respond_within_budget(plan, logged, unread.clone());
+            let response =
+                self.clone().respond_within_budget(plan(request), logged, unread.clone());
             response.map(Ok::<_, Infallible>)
         });
         let connection = self.http2.serve_connection(TokioIo::new(stream), service);

@@ -414,6 +414,7 @@ async fn start_server(
         protected_addresses: Arc::default(),
         remote_services,
         initial_tokens,
+        peer_streams: Arc::default(),
         replication,
         secondary: None,
         reads,

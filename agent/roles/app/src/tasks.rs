@@ -247,15 +247,7 @@ impl BackgroundTasks {
                 auto_encrypt::trust_agents(rpc.clone(), store.clone(), until)
             });
         }
-        let (tls, authority) = (agent.tls.clone(), role.authority.clone());
-        // Safe to restart after a panic: the task issues a new listener certificate.
-        self.spawn_restartable("tls.listeners", move |until| {
-            let (tls, authority, config) = (tls.clone(), authority.clone(), config.clone());
-            async move {
-                tls.serve_mesh_certificate(&authority, &config, until.clone()).await;
-                until.cancelled().await;
-            }
-        });
+        self.start_listener_certificates(role);
         if let Some(kubernetes) = agent.kubernetes.clone() {
             let server = role.server.clone();
             // Safe to restart after a panic: the task writes the CA roots to Kubernetes again.
@@ -264,6 +256,25 @@ impl BackgroundTasks {
                 async move { publish_roots_to_config_map(&kubernetes, &server, until).await }
             });
         }
+    }
+
+    /// These tasks are safe to restart after a panic: each issues a new certificate.
+    fn start_listener_certificates(&self, role: &ServerRole) {
+        let parts = (self.agent.tls.clone(), role.authority.clone(), self.agent.config.load_full());
+        if parts.2.connect.allows_peering {
+            let parts = parts.clone();
+            self.tasks.restart_until_shutdown("tls.peering", move || {
+                let (tls, authority, config) = parts.clone();
+                async move { tls.serve_peering_certificate(&authority, &config).await }
+            });
+        }
+        self.spawn_restartable("tls.listeners", move |until| {
+            let (tls, authority, config) = parts.clone();
+            async move {
+                tls.serve_mesh_certificate(&authority, &config, until.clone()).await;
+                until.cancelled().await;
+            }
+        });
     }
 
     /// Starts the tasks that every agent runs for its own node: health checks, watches, user
@@ -491,7 +502,7 @@ impl LeaderTasks {
         });
     }
 
-    /// Starts the tasks that watch the other datacenters, and that copy data from the primary.
+    /// Starts the tasks that watch peers and other datacenters, and that copy data from the primary.
     fn start_replication_tasks(&self, term: &Tasks) {
         let agent = &self.agent;
         let Some(role) = &agent.role else { return };
@@ -504,6 +515,12 @@ impl LeaderTasks {
                 progress.clone(),
             )
         });
+        if let Some(peers) = agent.peers() {
+            let tasks = term.clone();
+            term.restart_until_shutdown("leader.peering", move || {
+                peers.clone().lead(tasks.clone())
+            });
+        }
         let leader = agent.clone();
         term.restart_until_shutdown("leader.datacenters", move || {
             let leader = leader.clone();

@@ -36,6 +36,7 @@ impl Agent {
             update_state(&state, &datacenter);
             authority::update(state.ca.as_ref().and_then(|ca| ca.active_root()), SystemTime::now());
             self.update_members(&datacenter);
+            self.update_peerings(&state);
             let replicates_tokens = self.config.load().acl.replicates_tokens;
             replication::update(self.replication_report().as_ref(), replicates_tokens);
         }
@@ -51,6 +52,12 @@ impl Agent {
         if let Err(error) = thread::Builder::new().name("metrics".to_owned()).spawn(print) {
             tracing::warn!(target: "agent", %error, "failed to print metrics");
         }
+    }
+
+    fn update_peerings(&self, state: &State) {
+        let peers = self.peers().filter(|it| it.server.is_leader());
+        let unhealthy = peers.as_ref().map(|peers| peers.count_unhealthy(state) as f64);
+        metrics::PEERING_UNHEALTHY.set(unhealthy);
     }
 
     fn update_members(&self, datacenter: &str) {

@@ -22,6 +22,7 @@ use lictor_core::state::State;
 pub use lictor_local::tickets;
 use lictor_local::{LocalState, RegistrationError};
 use lictor_mesh::proxy::CompileCache;
+use lictor_peering::{Peers, Streams};
 use lictor_server::{
     Server,
     ca::{
@@ -121,6 +122,7 @@ pub struct ServerRole {
     /// The subscriptions to mesh endpoints in other datacenters.
     pub remote_services: Arc<RemoteServices>,
     pub rebuild: Arc<RebuildMonitor>,
+    pub peer_streams: Arc<Streams>,
     /// The ACL tokens to create in a new cluster.
     pub initial_tokens: InitialTokens,
     /// The progress of replication while this server is the leader.
@@ -172,6 +174,18 @@ impl Agent {
     /// Returns the mesh CA, or `None` on a client agent.
     pub fn authority(&self) -> Option<&Arc<MeshCa>> {
         self.role.as_ref().map(|role| &role.authority)
+    }
+
+    /// Returns the access to cluster peerings, or `None` on a client agent.
+    pub fn peers(&self) -> Option<Peers> {
+        let (role, config) = (self.role.as_ref()?, self.config.load_full());
+        let members = self.pools.lan_members(&config, &self.node_id);
+        Some(Peers {
+            server: role.server.clone(),
+            config,
+            members,
+            streams: role.peer_streams.clone(),
+        })
     }
 
     /// Returns the progress of replication, or `None` on a client agent.

@@ -49,7 +49,7 @@ pub const ACCEPT_WEAKER_SECURITY: &str = "accept-weaker-security";
 /// Estimated memory that the tables need to index one record.
 const RECORD_OVERHEAD_BYTES: usize = 128;
 
-const NO_PEERING: &str = "skipped, because cluster peering is not supported";
+const NO_PEERING: &str = "skipped; establish the peering again";
 const LEGACY_ACL_SYSTEM: &str = "skipped, because ACLs from before Consul 1.4 are not supported";
 
 /// A failure to convert a snapshot that Consul saved.

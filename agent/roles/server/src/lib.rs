@@ -547,6 +547,7 @@ fn command_latency_metric(command: &Command) -> Option<&'static Sample> {
         | Command::SetSecurityProfile(_)
         | Command::Holder(_)
         | Command::Join(_)
+        | Command::Peering(_)
         | Command::ServiceRoutes(_) => None,
     }
 }

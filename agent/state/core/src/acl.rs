@@ -118,6 +118,20 @@ impl Caller {
         self.permissions.may_read_all_names(resource)
     }
 
+    /// Returns whether the caller may read the catalogs of peers. COMPAT: rules name only local
+    /// services and nodes, so the caller must read all of them, or be a service itself.
+    pub fn may_read_imports(&self) -> bool {
+        self.may_read_all(Resource::Service) && self.may_read_all(Resource::Node)
+            || self.permissions.may_write_any_name(Resource::Service)
+    }
+
+    /// Returns a caller that may read either all of a peer's catalog, or none of it.
+    pub fn for_imports(&self) -> Self {
+        let fallback =
+            if self.may_read_imports() { DefaultPolicy::Allow } else { DefaultPolicy::Deny };
+        Self::new(self.principal.clone(), Arc::new(Permissions::of_tables(Vec::new(), fallback)))
+    }
+
     /// Returns whether the caller may read every config entry. `acl:write` is sufficient, because
     /// it can create a token with any permission.
     pub fn may_read_all_config_entries(&self) -> bool {

@@ -131,6 +131,8 @@ pub const HOLDERS_LEVEL: u32 = 17;
 pub const SEALING_LEVEL: u32 = 17;
 /// The feature level that adds join tokens.
 pub const JOIN_TOKENS_LEVEL: u32 = 17;
+/// The feature level that adds cluster peering.
+pub const PEERING_LEVEL: u32 = 17;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

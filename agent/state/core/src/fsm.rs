@@ -21,6 +21,7 @@ pub mod holder;
 pub mod join;
 pub mod kv;
 pub mod observed_calls;
+pub mod peering;
 pub mod prepared_query;
 pub mod replication;
 pub mod restore;
@@ -45,7 +46,7 @@ pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
     feature_level::{
         ACL_AND_CLUSTER_ID_LEVEL, CONSUL_ORIGIN_LEVEL, HOLDERS_LEVEL, JOIN_TOKENS_LEVEL,
-        PREPARED_QUERY_LEVEL, SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL,
+        PEERING_LEVEL, PREPARED_QUERY_LEVEL, SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL,
     },
     msgpack::{self, DecodeError},
     state::{
@@ -66,6 +67,7 @@ pub use holder::HolderCommand;
 pub use join::JoinCommand;
 pub use kv::KvCommand;
 pub use observed_calls::ObservedCallsCommand;
+pub use peering::PeeringCommand;
 pub use prepared_query::PreparedQueryCommand;
 pub use replication::ReplicationCommand;
 pub use restore::RestoreCommand;
@@ -119,6 +121,7 @@ pub enum Command {
     Holder(Box<HolderCommand>),
     /// Change join tokens, and the ACL tokens of the agents that used them.
     Join(Box<JoinCommand>),
+    Peering(Box<PeeringCommand>),
 }
 
 /// Result of a command.
@@ -233,6 +236,8 @@ pub enum Rejection {
          them there, or run `{DETACH_COMMAND}` first"
     )]
     ReplicatedEntries(String),
+    #[error(transparent)]
+    Peering(peering::PeeringRejection),
 }
 
 /// A failure to encode or decode a log entry. A server that cannot decode an entry must stop.
@@ -257,6 +262,13 @@ impl Command {
         match self {
             Self::Acl(_) => ACL_AND_CLUSTER_ID_LEVEL,
             Self::Claim(command) => command.feature_level(),
+            // An older server would run the query on its own catalog.
+            Self::PreparedQuery(PreparedQueryCommand::Set { query, .. })
+                if query.service.peers().next().is_some() =>
+            {
+                PEERING_LEVEL
+            }
+            Self::Peering(_) => PEERING_LEVEL,
             Self::PreparedQuery(_) => PREPARED_QUERY_LEVEL,
             Self::SetSecurityProfile(_) => SECURITY_PROFILE_LEVEL,
             Self::Holder(_) => HOLDERS_LEVEL,
@@ -353,6 +365,7 @@ pub fn apply(
         Command::ObservedCalls(command) => observed_calls::apply(state, &command),
         Command::Holder(command) => holder::apply(state, change, *command),
         Command::Join(command) => join::apply(state, change, *command),
+        Command::Peering(command) => peering::apply(state, change, *command),
     };
     if let Some(before) = revoked_pods {
         holder::copy_from_catalog(state, change, &before);

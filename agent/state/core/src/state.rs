@@ -25,6 +25,7 @@ pub mod holders;
 pub mod kv;
 pub mod observed_calls;
 pub mod open_routes;
+pub mod peering;
 pub mod prepared_query;
 pub mod replication;
 pub mod restore;
@@ -50,6 +51,7 @@ pub use gateway_record::GatewayRecords;
 pub use kv::Kv;
 pub use observed_calls::ObservedCalls;
 pub use open_routes::OpenRoutes;
+pub use peering::Peerings;
 pub use prepared_query::PreparedQueries;
 pub use replication::{Replication, ReplicationMode};
 pub use restore::RestoreBuffer;
@@ -107,6 +109,7 @@ pub struct State {
     /// The pairs of services that have called each other.
     pub observed_calls: ObservedCalls,
     pub replication: Arc<Replication>,
+    pub peerings: Peerings,
     /// The cluster ID and feature level. Restoring a snapshot does not replace them.
     pub cluster: Cluster,
 }
@@ -247,6 +250,8 @@ impl State {
             }
             Topic::Claims | Topic::Claim(_) => self.claims.index,
             Topic::Replication => self.replication.modify_index,
+            Topic::Peerings => self.peerings.index(),
+            Topic::Imported(peer, topic) => self.peerings.imported_index(peer, topic),
             // No blocking query returns these objects, so they have no modification index.
             Topic::KubernetesObject(_)
             | Topic::LinkedServices

@@ -36,7 +36,7 @@ use lictor_core::{
 use self::{builder::RouteBuilder, route_entry::RouteEntry};
 pub use self::{
     catalog::{GatewayService, ServiceReference, ingress, services},
-    exports::{Consumers, ServiceExport, exported},
+    exports::{exported, exported_to},
     kubernetes::pod_gateway,
     model::GatewayRoutes,
     status::{has_status, watch_status, with_status, with_visible_status},

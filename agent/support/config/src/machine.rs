@@ -45,16 +45,16 @@ pub(crate) fn addresses_without_bridges() -> Vec<IpAddr> {
 /// Returns the distinct addresses of all interfaces, except loopback, link-local and unstable ones.
 pub(crate) fn addresses() -> Vec<IpAddr> {
     let mut all = Vec::from_iter(interface_addresses().map(|(_, ip)| ip));
-    let unstable = unstable_addresses();
+    let table = fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
+    let unstable = unstable_addresses(&table);
     all.retain(|ip| !ip.is_loopback() && !is_link_local(*ip) && !unstable.contains(ip));
     all.sort_unstable();
     all.dedup();
     all
 }
 
-/// Returns the IPv6 addresses that will expire or cannot be used. Only Linux lists them.
-fn unstable_addresses() -> Vec<IpAddr> {
-    let table = fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
+/// Returns the IPv6 addresses that will expire or cannot be used. Only Linux has this table.
+pub fn unstable_addresses(table: &str) -> Vec<IpAddr> {
     Vec::from_iter(table.lines().filter_map(|line| {
         let mut columns = line.split_whitespace();
         let address = Ipv6Addr::from_bits(u128::from_str_radix(columns.next()?, 16).ok()?);

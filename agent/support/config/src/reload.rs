@@ -149,6 +149,7 @@ fn blocks(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
     compare! { Connect(&old.connect, &mut new.connect) => keys;
         restart {
             enabled: "connect.enabled",
+            allows_peering: "peering.enabled",
             ca_encryption_key_file: "connect.ca_encryption_key_file",
             ca: "connect.ca_config",
             bootstrap_entries: "config_entries.bootstrap",

@@ -327,6 +327,8 @@ pub struct Soa {
 pub struct Connect {
     /// Whether the mesh is enabled. `key: connect.enabled`
     pub enabled: bool,
+    /// Whether the servers may connect to other clusters. `key: peering.enabled`
+    pub allows_peering: bool,
     /// File with the keys that encrypt the Raft data and the secrets in snapshots.
     /// `key: connect.ca_encryption_key_file`
     pub ca_encryption_key_file: Option<PathBuf>,

@@ -46,7 +46,8 @@ pub use lictor_api::Secret;
 pub use limits::{LimitsSource, QuotasSource, RequestLimitsSource};
 pub use listen::{Addresses, Ports};
 pub use mesh::{
-    CaConfigSource, ConfigEntriesSource, ConnectSource, KubernetesSource, VaultAuthMethodSource,
+    CaConfigSource, ConfigEntriesSource, ConnectSource, KubernetesSource, PeeringSource,
+    VaultAuthMethodSource,
 };
 pub use security::SecuritySource;
 pub use telemetry::TelemetrySource;
@@ -537,6 +538,8 @@ section! {
         "Mesh and TLS" {
             /// Service mesh and CA settings.
             connect: ConnectSource { block },
+            /// Connections to other clusters.
+            peering: PeeringSource { block },
             /// Cluster-wide settings of services, proxies and gateways.
             config_entries: ConfigEntriesSource { block },
             /// Action for mesh connections that match no intention. A client agent's `deny` applies to
@@ -641,8 +644,6 @@ section! {
             non_voting_server: Option<Value> { ignored, example: "true" },
             /// Admin partition, a feature of Consul Enterprise.
             partition: Option<Value> { ignored, example: r#""default""# },
-            /// Cluster peering.
-            peering: Option<Value> { ignored, example: r#"{"enabled":true}"# },
             /// Gossip protocol version. Only one version exists.
             protocol: Option<Value> { ignored, example: "3" },
             /// Storage backend of the Raft log. Only one backend exists.

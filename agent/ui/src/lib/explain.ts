@@ -103,7 +103,7 @@ export function explain(facts: Facts): Finding[] {
   return steps;
 }
 
-/** Selects the problems of the local proxies that the calls pass. It must match agent/commands/cli/src/explain/proxies.rs. */
+/** Selects the problems of the local proxies that the calls pass. It must match agent/commands/diagnostics/src/explain/proxies.rs. */
 function problemsOnPath({ source, destination, routing, traffic }: Facts, list: 'Problems' | 'Unanswered') {
   const problems = (traffic?.kind === 'current' && traffic.summary[list]) || [];
   const ports = routing?.Gateway?.Routes.map((route) => route.Listener.Port) ?? [];

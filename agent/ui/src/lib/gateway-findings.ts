@@ -1,5 +1,5 @@
 // The steps of an explanation whose source is a gateway. They follow those of `lictor explain`
-// (agent/commands/cli/src/explain/gateway.rs).
+// (agent/commands/diagnostics/src/explain/gateway.rs).
 
 import type { Finding } from './findings';
 import { plural, word } from './format';

@@ -57,7 +57,7 @@ export function proxyFindings(problems: ProxyProblem[]): (Finding & { problem: P
   });
 }
 
-/** Returns whether the counts of `row` look healthier than its proxies. It must match agent/commands/cli/src/top/report.rs. */
+/** Returns whether the counts of `row` look healthier than its proxies. It must match agent/commands/diagnostics/src/top/report.rs. */
 export function isInDoubt(row: TrafficRow, problems: ProxyProblem[]): boolean {
   const fits = (scope: string | undefined, name: string) => !scope || fold(scope) === fold(name);
   const affects = ({ Service, Caller, Upstream }: ProxyProblem) =>

@@ -1,5 +1,5 @@
 // The steps of an explanation that follow the routes. They match those of `lictor explain`
-// (agent/commands/cli/src/explain/routing.rs, attached_routes.rs and authorization.rs).
+// (agent/commands/diagnostics/src/explain/routing.rs, attached_routes.rs and authorization.rs).
 
 import { describeLimit, routeTitle, serviceAddress } from './attached-routes';
 import type { Finding } from './findings';

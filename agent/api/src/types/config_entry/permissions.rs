@@ -142,7 +142,7 @@ records! {
         "Name" always => name: String,
         // This field is rejected. Ignoring it would apply the intention to a local service with the
         // same name as the peer's service.
-        "Peer" = Refused("an intention's source cannot be in another cluster: there is no peering"),
+        "Peer" = Refused("an intention's source cannot be in a peer: mesh calls do not cross peerings"),
         "SamenessGroup" = SAMENESS_GROUP,
         "Action" => action: Option<IntentionAction> =
             OneOf(&["allow", "deny"], "{at} must be set to 'allow' or 'deny'"),

@@ -46,7 +46,7 @@ fn extensions(entry: &ConfigEntry) -> &[EnvoyExtension] {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Report {
-    /// The kinds whose entries have no effect at all, whether or not any is stored.
+    /// The kinds whose entries have no effect at all. Only older servers have such kinds.
     pub kinds: Vec<UnappliedKind>,
     /// The stored entries that the caller may read and that are not fully applied.
     pub entries: Vec<UnappliedEntry>,
@@ -96,34 +96,20 @@ impl UnappliedEntry {
     }
 }
 
-/// Returns the kinds whose entries have no effect at all.
-pub fn kinds() -> Vec<UnappliedKind> {
-    let mut unapplied = Vec::new();
-    for limitation in TABLE {
-        let Scope::Kinds(kinds) = limitation.scope else { continue };
-        unapplied.extend(kinds.iter().map(|kind| UnappliedKind {
-            kind: (*kind).to_owned(),
-            warning: limitation.kind_warning(kind),
-        }));
-    }
-    unapplied
-}
-
 impl ConfigEntry {
     /// Describes the settings that have no effect. Returns `None` if all settings apply.
     pub fn unapplied(&self) -> Option<UnappliedEntry> {
-        let (mut warnings, mut partial) = (self.keyword_warnings(), true);
+        let mut warnings = self.keyword_warnings();
         let mut is_envoy_only = warnings.is_empty();
         for limitation in TABLE {
             let Some(warning) = limitation.warning(self) else { continue };
-            partial &= !matches!(limitation.scope, Scope::Kinds(_));
             is_envoy_only &= matches!(limitation.scope, Scope::EnvoyOnlyConfig);
             warnings.push(warning);
         }
         (!warnings.is_empty()).then(|| UnappliedEntry {
             kind: self.kind().to_owned(),
             name: self.name().to_owned(),
-            partial,
+            partial: true,
             warning: warnings.join("; "),
             cause: if is_envoy_only { UnappliedCause::EnvoyOnly } else { UnappliedCause::Unknown },
         })
@@ -165,15 +151,8 @@ impl ConfigEntry {
 }
 
 impl Limitation {
-    fn kind_warning(&self, kind: &str) -> String {
-        format!("{kind} entries are stored but not applied: {}", self.consequence)
-    }
-
     fn warning(&self, entry: &ConfigEntry) -> Option<String> {
         let fields: Vec<String> = match (&self.scope, entry) {
-            (Scope::Kinds(kinds), _) => {
-                return kinds.contains(&entry.kind()).then(|| self.kind_warning(entry.kind()));
-            }
             (Scope::Extensions, _) => return self.extensions_warning(extensions(entry)),
             (Scope::PodsOnly(settings), _) if entry.meta(META_K8S_CLUSTER).is_none() => {
                 let path = settings.iter().find(|field| field.is_unapplied(entry))?.path();

@@ -59,10 +59,13 @@ fn failover_order_is_nearest_first_without_duplicates() {
         (json!({"NearestN": 9}), "dc3 dc2 dc4"),
         (json!({"Datacenters": ["dc4", "unknown", "dc4", "dc2"]}), "dc4 dc2"),
         (json!({"NearestN": 1, "Datacenters": ["dc2", "dc3"]}), "dc3 dc2"),
-        (json!({"Targets": [{"Datacenter": "dc2"}, {"Datacenter": "dc3"}]}), "dc2 dc3"),
+        (
+            json!({"Targets": [{"Datacenter": "dc2"}, {"Peer": "east"}, {"Datacenter": "dc3"}]}),
+            "dc2 east dc3",
+        ),
     ] {
-        let order =
-            failover_datacenters(&serde_json::from_value(failover.clone()).unwrap(), &nearest);
+        let order = failover_targets(&serde_json::from_value(failover.clone()).unwrap(), &nearest);
+        let order = Vec::from_iter(order.into_iter().map(|it| it.datacenter + &it.peer));
         assert_eq!(order.join(" "), expected, "{failover}");
     }
 }
@@ -84,9 +87,10 @@ fn rejects_invalid_queries_with_consul_messages() {
             failover(json!({"NearestN": 1, "Targets": [{"Datacenter": "dc2"}]})),
             "Targets cannot be populated with NearestN or Datacenters",
         ),
+        (failover(json!({"Targets": [{"Peer": "Other"}]})), "\"Other\" is not a valid peer name"),
         (
-            failover(json!({"Targets": [{"Peer": "other"}]})),
-            "there is no peer \"other\"; name a Datacenter instead",
+            failover(json!({"Targets": [{"Peer": "east", "Datacenter": "dc2"}]})),
+            "a failover target cannot have both Peer and Datacenter",
         ),
         (
             json!({"Name": "n", "Service": {"Service": "web", "SamenessGroup": "g"}}),

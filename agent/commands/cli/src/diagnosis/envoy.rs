@@ -13,42 +13,42 @@ use super::{
 };
 
 /// The subject of all findings about Envoy's configuration.
-pub(crate) const ENVOY: &str = "envoy";
-pub(crate) const PROBLEMS_PATH: &str = "/v1/internal/ui/sidecar-problems";
+pub const ENVOY: &str = "envoy";
+pub const PROBLEMS_PATH: &str = "/v1/internal/ui/sidecar-problems";
 
 /// The servers renew the report of a connected Envoy with a problem every 15 seconds.
 const MAX_CONNECTED_REPORT_AGE_SECONDS: i64 = 60;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct ProblemList {
-    pub(crate) proxies: Vec<ProxyProblems>,
-    pub(crate) is_truncated: bool,
+pub struct ProblemList {
+    pub proxies: Vec<ProxyProblems>,
+    pub is_truncated: bool,
 }
 
 /// The parts of one proxy's configuration that are rejected or unsupported.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct ProxyProblems {
-    pub(crate) node: String,
+pub struct ProxyProblems {
+    pub node: String,
     #[serde(rename = "ProxyID")]
-    pub(crate) proxy_id: String,
+    pub proxy_id: String,
     seconds_since_report: i64,
-    pub(crate) failures: Vec<ConnectionFailure>,
+    pub failures: Vec<ConnectionFailure>,
 }
 
 impl ProxyProblems {
-    pub(crate) fn is_connected(&self) -> bool {
+    pub fn is_connected(&self) -> bool {
         self.seconds_since_report <= MAX_CONNECTED_REPORT_AGE_SECONDS
     }
 
     /// Returns `worst`, unless the problem stops no traffic or belongs to an Envoy that has gone.
-    pub(crate) fn verdict(&self, problem: &ConnectionFailure, worst: Verdict) -> Verdict {
+    pub fn verdict(&self, problem: &ConnectionFailure, worst: Verdict) -> Verdict {
         let stops_traffic = self.is_connected() && problem.result != CONFIG_IGNORED;
         if stops_traffic { worst } else { Verdict::Warning }
     }
 
-    pub(crate) fn describe(&self, problem: &ConnectionFailure) -> String {
+    pub fn describe(&self, problem: &ConnectionFailure) -> String {
         // Envoy's reason can continue after a line break.
         let error = reported_line(&problem.error.replace('\n', " "));
         let (id, node) = (&self.proxy_id, &self.node);
@@ -62,11 +62,11 @@ impl ProxyProblems {
 
 /// Returns the problems of one service's proxies, or of all proxies if `service` is empty. The
 /// cluster must have a leader.
-pub(crate) async fn fetch_problems(client: &Client, service: &str) -> Evidence<ProblemList> {
+pub async fn fetch_problems(client: &Client, service: &str) -> Evidence<ProblemList> {
     fetch_evidence(client, PROBLEMS_PATH, &[("service", service)]).await
 }
 
-pub(crate) fn problem_advice(problem: &ConnectionFailure) -> &'static str {
+pub fn problem_advice(problem: &ConnectionFailure) -> &'static str {
     if problem.result == CONFIG_REJECTED {
         "correct the cause in the proxy's registration, in the config entries or on its machine; \
          see Envoy's log and docs/vms/envoy.md"
@@ -75,7 +75,7 @@ pub(crate) fn problem_advice(problem: &ConnectionFailure) -> &'static str {
     }
 }
 
-pub(crate) fn unchecked_finding(missing: &FetchError) -> Finding {
+pub fn unchecked_finding(missing: &FetchError) -> Finding {
     let text = format!("the configuration of Envoy proxies is not checked: {missing}");
     let mend = Finding::unknown(ENVOY, missing).mend;
     let mend = if mend.is_empty() { "try again when the leader responds" } else { &mend };

@@ -10,10 +10,10 @@ use lictor_api::types::{
 use super::{Finding, Verdict, one_line, shell_quote};
 
 /// The subject of findings about a gateway as a whole.
-pub(crate) const GATEWAY: &str = "gateway";
+pub const GATEWAY: &str = "gateway";
 
 /// Returns the kind of a gateway's config entry.
-pub(crate) fn entry_kind(kind: ServiceKind) -> &'static str {
+pub fn entry_kind(kind: ServiceKind) -> &'static str {
     match kind {
         ServiceKind::ApiGateway => API_GATEWAY,
         ServiceKind::TerminatingGateway => TERMINATING_GATEWAY,
@@ -22,7 +22,7 @@ pub(crate) fn entry_kind(kind: ServiceKind) -> &'static str {
 }
 
 /// Returns the noun for a gateway in findings.
-pub(crate) fn gateway_label(kind: ServiceKind, is_kubernetes: bool) -> &'static str {
+pub fn gateway_label(kind: ServiceKind, is_kubernetes: bool) -> &'static str {
     match kind {
         _ if is_kubernetes => "Kubernetes gateway",
         ServiceKind::MeshGateway => "mesh gateway",
@@ -32,31 +32,26 @@ pub(crate) fn gateway_label(kind: ServiceKind, is_kubernetes: bool) -> &'static 
 }
 
 /// Returns the command that shows the status and the events of a Kubernetes object.
-pub(crate) fn describe_command(kind: &str, object: &ObjectName) -> String {
+pub fn describe_command(kind: &str, object: &ObjectName) -> String {
     let (namespace, name) = (shell_quote(&object.namespace), shell_quote(&object.name));
     format!("kubectl -n {namespace} describe {} {name}", kind.to_ascii_lowercase())
 }
 
-pub(crate) fn missing_pods_advice(gateway: &ObjectName) -> String {
+pub fn missing_pods_advice(gateway: &ObjectName) -> String {
     format!("find out why no pod is ready: {}", describe_command("gateway", gateway))
 }
 
-pub(crate) fn read_command(kind: &str, name: &str) -> String {
+pub fn read_command(kind: &str, name: &str) -> String {
     format!("lictor config read -kind {} -name {}", shell_quote(kind), shell_quote(name))
 }
 
-pub(crate) fn start_command(kind: ServiceKind, name: &str) -> String {
+pub fn start_command(kind: ServiceKind, name: &str) -> String {
     let flag = gateway_label(kind, false).trim_end_matches("gateway").trim_end_matches([' ', '-']);
     format!("lictor connect proxy -gateway {flag} -register -service {}", shell_quote(name))
 }
 
 /// `port` is a port of the backend's Kubernetes Service.
-pub(crate) fn tls_to_http_finding(
-    verdict: Verdict,
-    gateway: &str,
-    backend: &str,
-    port: u16,
-) -> Finding {
+pub fn tls_to_http_finding(verdict: Verdict, gateway: &str, backend: &str, port: u16) -> Finding {
     let text =
         format!("{gateway} sends TLS to port {port} of {backend}, whose sidecar expects HTTP");
     Finding::new(
@@ -68,7 +63,7 @@ pub(crate) fn tls_to_http_finding(
 }
 
 /// An unhealthy condition is a warning, because the other routes keep working.
-pub(crate) fn status_finding(problem: &StatusProblem) -> Finding {
+pub fn status_finding(problem: &StatusProblem) -> Finding {
     let StatusProblem { kind, name, condition, .. } = problem;
     let StatusCondition { condition_type, status, reason, message, resource } = condition;
     let listener = resource.as_ref().filter(|it| !it.section_name.is_empty());

@@ -13,7 +13,7 @@ use super::{
 const MAX_PROBLEM_BYTES: usize = 600;
 
 /// Returns the problem of `service` in the report of one instance.
-pub(crate) fn link_problem<'a>(
+pub fn link_problem<'a>(
     report: &'a [ConnectionFailure],
     service: &str,
 ) -> Option<&'a ConnectionFailure> {
@@ -21,7 +21,7 @@ pub(crate) fn link_problem<'a>(
 }
 
 /// Returns a warning if an instance of `gateway` cannot serve `service`.
-pub(crate) fn unusable_link_finding(
+pub fn unusable_link_finding(
     gateway: &str,
     service: &str,
     reports: &[Vec<ConnectionFailure>],

@@ -12,19 +12,19 @@ use serde::Deserialize;
 use super::fetch;
 
 /// The fix that `lictor doctor` and `lictor explain` suggest for a service in permissive mTLS mode.
-pub(crate) const STRICT_MTLS_ADVICE: &str =
+pub const STRICT_MTLS_ADVICE: &str =
     "set mutualTLSMode: strict in the ServiceDefaults once all callers have a sidecar";
 
 /// The `MutualTLSMode` settings of the `service-defaults` and `proxy-defaults` config entries that
 /// the user's ACL token may read.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct MtlsModeSettings {
+pub struct MtlsModeSettings {
     service_defaults: Vec<ConfigEntryMtlsMode>,
     proxy_defaults: Vec<ConfigEntryMtlsMode>,
     mesh_forbids_permissive: bool,
     /// The default settings if the token may not read them.
-    pub(crate) security: SecuritySettings,
+    pub security: SecuritySettings,
 }
 
 #[derive(Debug, Deserialize)]
@@ -45,7 +45,7 @@ struct ConfigEntryMtlsMode {
 impl MtlsModeSettings {
     /// Fetches the mTLS modes from the config entries. A failed request is treated as an empty
     /// list, because other diagnostic checks report unresponsive servers.
-    pub(crate) async fn fetch(client: &Client) -> Self {
+    pub async fn fetch(client: &Client) -> Self {
         let path = |kind: &str| format!("/v1/config/{kind}");
         let (services, proxies) = (path(SERVICE_DEFAULTS), path(PROXY_DEFAULTS));
         let mesh = path(MESH);
@@ -68,7 +68,7 @@ impl MtlsModeSettings {
 
     /// Returns whether `service` is in permissive mTLS mode. The mode in its `service-defaults`
     /// entry overrides the mode in `proxy-defaults`.
-    pub(crate) fn is_permissive(&self, service: &str) -> bool {
+    pub fn is_permissive(&self, service: &str) -> bool {
         if self.mesh_forbids_permissive && self.security.enforces(Rule::PermissiveMode) {
             return false;
         }

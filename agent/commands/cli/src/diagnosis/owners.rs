@@ -14,11 +14,11 @@ use lictor_api::{
 use super::{check_status, decode, is_filtered, send, shell_quote};
 
 /// Path of the endpoint that records which Kubernetes namespace owns each service name.
-pub(crate) const CLAIMS_API_PATH: &str = "/v1/internal/claims";
+pub const CLAIMS_API_PATH: &str = "/v1/internal/claims";
 
 /// The Kubernetes namespace that owns each service name.
 #[derive(Debug, Default)]
-pub(crate) struct NameOwners {
+pub struct NameOwners {
     /// Namespaces by lowercase service name.
     owners: BTreeMap<String, String>,
     /// Whether ACLs may have hidden some claims.
@@ -28,7 +28,7 @@ pub(crate) struct NameOwners {
 impl NameOwners {
     /// Fetches the claims that the token may read. A failed request is treated as an empty list,
     /// because the caller's other requests report unresponsive servers.
-    pub(crate) async fn fetch(client: &Client) -> Self {
+    pub async fn fetch(client: &Client) -> Self {
         let Ok(response) = send(client, CLAIMS_API_PATH, &[("stale", "")]).await else {
             return Self::default();
         };
@@ -38,24 +38,23 @@ impl NameOwners {
         Self { owners, is_partial }
     }
 
-    #[cfg(test)]
-    pub(crate) fn from_pairs(pairs: &[(&str, &str)]) -> Self {
+    pub fn from_pairs(pairs: &[(&str, &str)]) -> Self {
         let owners = pairs.iter().map(|(name, owner)| ((*name).to_owned(), (*owner).to_owned()));
         Self { owners: owners.collect(), is_partial: false }
     }
 
     /// Returns `None` for an unclaimed name, and for a name of machines outside Kubernetes.
-    pub(crate) fn owner(&self, service: &str) -> Option<&str> {
+    pub fn owner(&self, service: &str) -> Option<&str> {
         self.owners.get(&*fold(service)).map(String::as_str).filter(|owner| *owner != MACHINES)
     }
 
     /// Returns the claimed service names, without the `*.NAMESPACE` records.
-    pub(crate) fn services(&self) -> impl Iterator<Item = &str> {
+    pub fn services(&self) -> impl Iterator<Item = &str> {
         self.owners.keys().map(String::as_str).filter(|name| !Pattern::parse(name).is_wildcard())
     }
 
     /// Returns the namespace of `name`, if that namespace is qualified.
-    pub(crate) fn qualified_namespace_of(&self, name: &str) -> Option<&str> {
+    pub fn qualified_namespace_of(&self, name: &str) -> Option<&str> {
         let (_, suffix) = namespace::split(name)?;
         // A token that may read only some services can lack access to the `*.NAMESPACE` record.
         let owner = self
@@ -65,7 +64,7 @@ impl NameOwners {
     }
 
     /// Returns a name that `namespace` owns, but that `*.NAMESPACE` does not match.
-    pub(crate) fn first_plain_name(&self, namespace: &str) -> Option<&str> {
+    pub fn first_plain_name(&self, namespace: &str) -> Option<&str> {
         self.services().find(|name| {
             self.owner(name).is_some_and(|owner| owner.eq_ignore_ascii_case(namespace))
                 && !Pattern::Namespace(namespace).matches(name)
@@ -74,7 +73,7 @@ impl NameOwners {
 
     /// Returns the catalog name or pattern for `prod/api`, `prod/*`, `*/*` or `api.svc.prod.ns`.
     /// Any other text is unchanged.
-    pub(crate) fn resolve(&self, text: &str) -> String {
+    pub fn resolve(&self, text: &str) -> String {
         match split_explicit_namespace(text) {
             None => text.to_owned(),
             Some((ANY, ANY | DEFAULT)) => ANY.to_owned(),
@@ -85,7 +84,7 @@ impl NameOwners {
     }
 
     /// Returns the catalog name that `text` means in an upstream of the service `source`.
-    pub(crate) fn resolve_upstream(&self, text: &str, source: &str) -> String {
+    pub fn resolve_upstream(&self, text: &str, source: &str) -> String {
         match self.qualified_namespace_of(source) {
             Some(own) if text != ANY && split_explicit_namespace(text).is_none() => {
                 match namespace::split_unclaimed(text, |name| self.owner(name).is_some()) {
@@ -99,7 +98,7 @@ impl NameOwners {
 
     /// Returns how `source` writes `service` in an upstream. This is the inverse of
     /// [`Self::resolve_upstream`].
-    pub(crate) fn upstream_name(&self, service: &str, source: &str) -> String {
+    pub fn upstream_name(&self, service: &str, source: &str) -> String {
         match (self.qualified_namespace_of(source), self.short_name_and_namespace(service)) {
             (Some(own), Some((short, space))) if short != ANY && space == own => short.to_owned(),
             (Some(_), Some((short, space))) if short != ANY => format!("{short}.svc.{space}.ns"),
@@ -109,10 +108,7 @@ impl NameOwners {
 
     /// Splits a catalog name into the `name` and `namespace` fields of a custom resource. Returns
     /// `None` if the short name would contain a dot, because such a name is written in full.
-    pub(crate) fn short_name_and_namespace<'a>(
-        &'a self,
-        service: &'a str,
-    ) -> Option<(&'a str, &'a str)> {
+    pub fn short_name_and_namespace<'a>(&'a self, service: &'a str) -> Option<(&'a str, &'a str)> {
         let (short, space) = match self.qualified_namespace_of(service) {
             Some(space) => (namespace::split(service)?.0, space),
             None if service == ANY => (ANY, ANY),
@@ -122,7 +118,7 @@ impl NameOwners {
     }
 
     /// Returns the command that lists the `ServiceIntentions` resources for `destination`.
-    pub(crate) fn list_resources_command(&self, destination: &str) -> String {
+    pub fn list_resources_command(&self, destination: &str) -> String {
         match self.qualified_namespace_of(destination) {
             Some(space) => format!("kubectl -n {space} get serviceintentions"),
             None => "kubectl get serviceintentions -A".to_owned(),
@@ -131,7 +127,7 @@ impl NameOwners {
 
     /// Returns the `ServiceIntentions` fields that allow `source`, because they differ from
     /// qualified names. Returns `None` if neither name is qualified, or if `service` has no owner.
-    pub(crate) fn resource_advice(&self, source: &str, service: &str) -> Option<String> {
+    pub fn resource_advice(&self, source: &str, service: &str) -> Option<String> {
         let namespace = self.qualified_namespace_of(service).or_else(|| {
             self.owner(service).filter(|_| self.qualified_namespace_of(source).is_some())
         })?;
@@ -159,7 +155,7 @@ fn yaml_scalar(name: &str) -> String {
 }
 
 /// Returns the commands that give `namespace` qualified names.
-pub(crate) fn conversion_commands(namespace: &str) -> String {
+pub fn conversion_commands(namespace: &str) -> String {
     format!(
         "kubectl label namespace {namespace} {LICTOR_PREFIX}{QUALIFIED_NAMES_LABEL}=true, then \
          lictor claims qualify {namespace}"

@@ -35,7 +35,7 @@ const MAX_CHAIN_LENGTH: usize = 8;
 
 /// The result of a TCP connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PortState {
+pub enum PortState {
     /// The port accepts connections.
     Open,
     /// The connection was refused: the host is up but nothing is listening.
@@ -46,7 +46,7 @@ pub(crate) enum PortState {
 
 /// The result of probing a sidecar's mesh port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum SidecarProbe {
+pub enum SidecarProbe {
     /// The sidecar presented this certificate.
     Certificate(Certificate),
     /// The listener does not speak TLS 1.3, so it is not a sidecar.
@@ -57,32 +57,32 @@ pub(crate) enum SidecarProbe {
 
 /// Details of a sidecar's certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Certificate {
+pub struct Certificate {
     /// The SPIFFE ID, or empty if there is none.
-    pub(crate) identity: String,
+    pub identity: String,
     /// Start of the validity period, in Unix seconds.
-    pub(crate) not_before: i64,
+    pub not_before: i64,
     /// End of the validity period, in Unix seconds.
-    pub(crate) not_after: i64,
+    pub not_after: i64,
     /// Whether the certificate is signed by one of the mesh's roots.
-    pub(crate) is_trusted: bool,
+    pub is_trusted: bool,
 }
 
 /// Returns whether the agent at the URL `base` runs on this machine. An agent behind a Unix socket
 /// counts as local.
-pub(crate) fn is_local(base: &str) -> bool {
+pub fn is_local(base: &str) -> bool {
     let uri: Option<Uri> = base.parse().ok();
     uri.as_ref().and_then(Uri::host).is_some_and(is_loopback)
 }
 
 /// Returns whether `host` is `localhost` or a loopback address.
-pub(crate) fn is_loopback(host: &str) -> bool {
+pub fn is_loopback(host: &str) -> bool {
     let ip: Option<IpAddr> = host.trim_matches(['[', ']']).parse().ok();
     host == "localhost" || ip.is_some_and(|ip| ip.is_loopback())
 }
 
 /// Attempts a TCP connection and returns the state of the port.
-pub(crate) async fn probe_port(host: &str, port: u16) -> PortState {
+pub async fn probe_port(host: &str, port: u16) -> PortState {
     match connect(host, port).await {
         Ok(_) => PortState::Open,
         Err(port) => port,
@@ -90,11 +90,7 @@ pub(crate) async fn probe_port(host: &str, port: u16) -> PortState {
 }
 
 /// Fetches the certificate of the sidecar at `host:port` and checks its signature against `roots`.
-pub(crate) async fn probe_sidecar_certificate(
-    host: &str,
-    port: u16,
-    roots: &[CaRoot],
-) -> SidecarProbe {
+pub async fn probe_sidecar_certificate(host: &str, port: u16, roots: &[CaRoot]) -> SidecarProbe {
     let stream = match connect(host, port).await {
         Ok(stream) => stream,
         Err(port) => return SidecarProbe::NoResponse(port),

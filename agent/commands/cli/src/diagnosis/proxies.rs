@@ -7,13 +7,13 @@ use lictor_api::types::proxy_problem::{ProblemVerdict, ProxyProblem};
 use super::{Finding, Verdict, reported_line};
 
 /// The subject of these findings.
-pub(crate) const PROXY: &str = "proxy";
+pub const PROXY: &str = "proxy";
 /// The subject of [`unanswered_finding`].
-pub(crate) const UNANSWERED: &str = "unanswered";
+pub const UNANSWERED: &str = "unanswered";
 const MAX_LISTED: usize = 5;
 
 /// Returns one finding for each service, port and code, up to a limit. `problems` must be sorted.
-pub(crate) fn findings<'a>(problems: impl IntoIterator<Item = &'a ProxyProblem>) -> Vec<Finding> {
+pub fn findings<'a>(problems: impl IntoIterator<Item = &'a ProxyProblem>) -> Vec<Finding> {
     let problems = Vec::from_iter(problems);
     let groups =
         problems.chunk_by(|a, b| (a.code, &a.service, a.port) == (b.code, &b.service, b.port));
@@ -29,7 +29,7 @@ pub(crate) fn findings<'a>(problems: impl IntoIterator<Item = &'a ProxyProblem>)
 }
 
 /// Names calls that may be idle or may hang. A healthy mesh has such calls, so this is no warning.
-pub(crate) fn unanswered_finding<'a>(
+pub fn unanswered_finding<'a>(
     calls: impl IntoIterator<Item = &'a ProxyProblem>,
 ) -> Option<Finding> {
     let mut calls = calls.into_iter();

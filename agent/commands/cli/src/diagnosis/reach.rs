@@ -47,11 +47,7 @@ const CONNECTION_FAILURE_CAUSES: [(&str, &str, &str); 6] = [
 ];
 
 /// Diagnoses why the agent behind `client` did not respond. `reason` is the client's error message.
-pub(crate) async fn diagnose_unreachable_agent(
-    client: &Client,
-    config: &Config,
-    reason: &str,
-) -> Finding {
+pub async fn diagnose_unreachable_agent(client: &Client, config: &Config, reason: &str) -> Finding {
     let broken = |text: String, mend: &str| Finding::new(Verdict::Broken, "agent", text, mend);
     let is_socket = config.address.starts_with("unix://");
     let address = if is_socket { config.address.as_str() } else { client.base() };

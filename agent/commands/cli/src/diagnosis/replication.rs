@@ -15,10 +15,10 @@ use super::{
 };
 
 /// The subject of all findings about replication.
-pub(crate) const REPLICATION: &str = "replication";
-pub(crate) const STATUS_COMMAND: &str = "lictor operator replication status";
+pub const REPLICATION: &str = "replication";
+pub const STATUS_COMMAND: &str = "lictor operator replication status";
 /// The note for a datacenter without the endpoint.
-pub(crate) const OLDER_VERSION: &str = "its servers run an older version";
+pub const OLDER_VERSION: &str = "its servers run an older version";
 
 /// Timeout for the report of another datacenter.
 const WAN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,24 +28,21 @@ const MAX_OTHER_DATACENTERS: usize = 64;
 /// The report of another datacenter, or the reason why it is missing.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct OtherReport {
-    pub(crate) datacenter: String,
-    pub(crate) report: Option<ReplicationReport>,
+pub struct OtherReport {
+    pub datacenter: String,
+    pub report: Option<ReplicationReport>,
     /// Empty if there is a report.
-    pub(crate) note: String,
+    pub note: String,
 }
 
 /// Fetches the report of the client's datacenter. Returns `None` if the agent is too old.
-pub(crate) async fn fetch_report(client: &Client) -> Fetched<Option<ReplicationReport>> {
+pub async fn fetch_report(client: &Client) -> Fetched<Option<ReplicationReport>> {
     fetch_within(RESPONSE_TIMEOUT, client, &[]).await
 }
 
 /// Concurrently fetches the reports of the other datacenters that `own` lists. `client` must not
 /// select a datacenter.
-pub(crate) async fn fetch_other_reports(
-    client: &Client,
-    own: &ReplicationReport,
-) -> Vec<OtherReport> {
+pub async fn fetch_other_reports(client: &Client, own: &ReplicationReport) -> Vec<OtherReport> {
     let others = own.other_datacenters.iter().enumerate();
     join_all(others.map(|(position, other)| fetch_other(client, &other.name, position))).await
 }
@@ -77,6 +74,6 @@ async fn fetch_within(
     decode(check_status(response, "")).map(Some)
 }
 
-pub(crate) fn format_lag(progress: &ReplicationProgress) -> String {
+pub fn format_lag(progress: &ReplicationProgress) -> String {
     format_duration(progress.lag_seconds.round() as i64)
 }

@@ -14,16 +14,16 @@ use serde::Deserialize;
 use super::fetch;
 
 /// Maximum number of proxies per service whose status report is read.
-pub(crate) const MAX_REPORTS_PER_SERVICE: usize = 8;
+pub const MAX_REPORTS_PER_SERVICE: usize = 8;
 
 /// The status report of one proxy.
 #[derive(Debug)]
-pub(crate) struct ProxyReport {
-    pub(crate) node: String,
-    pub(crate) proxy_id: String,
-    pub(crate) is_envoy: bool,
+pub struct ProxyReport {
+    pub node: String,
+    pub proxy_id: String,
+    pub is_envoy: bool,
     /// Excludes Envoy's configuration problems, which [`super::envoy`] reads.
-    pub(crate) failures: Vec<ConnectionFailure>,
+    pub failures: Vec<ConnectionFailure>,
 }
 
 #[derive(Default, Deserialize)]
@@ -44,41 +44,41 @@ struct ReportedFailure {
 /// A connection failure recorded by a sidecar.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct ConnectionFailure {
+pub struct ConnectionFailure {
     /// The service of the sidecar. Empty in status reports, and on an older sidecar's admin port.
-    pub(crate) reporter: String,
-    pub(crate) timestamp_seconds: i64,
+    pub reporter: String,
+    pub timestamp_seconds: i64,
     /// Direction of the failed connection as seen by the sidecar: `inbound` or `outbound`.
-    pub(crate) side: String,
+    pub side: String,
     /// The destination service.
-    pub(crate) service: String,
+    pub service: String,
     /// Address of the other sidecar, or empty.
-    pub(crate) peer: String,
+    pub peer: String,
     /// Empty for the sidecar's own datacenter. Status reports and older sidecars omit it.
-    pub(crate) peer_datacenter: Option<String>,
+    pub peer_datacenter: Option<String>,
     /// SPIFFE ID of the other sidecar, or empty.
-    pub(crate) identity: String,
-    pub(crate) result: String,
-    pub(crate) error: String,
-    pub(crate) cause: FailureCause,
+    pub identity: String,
+    pub result: String,
+    pub error: String,
+    pub cause: FailureCause,
     /// The TLS server name for which a gateway has no route, or empty.
-    pub(crate) server_name: String,
+    pub server_name: String,
 }
 
 impl ConnectionFailure {
-    pub(crate) fn is_inbound(&self) -> bool {
+    pub fn is_inbound(&self) -> bool {
         self.side == "inbound"
     }
 
     /// Returns whether the other sidecar has the identity of `service`.
-    pub(crate) fn is_from(&self, service: &str) -> bool {
+    pub fn is_from(&self, service: &str) -> bool {
         let identity: Option<SpiffeId> = self.identity.parse().ok();
         let name = identity.as_ref().and_then(SpiffeId::service_name);
         name.is_some_and(|name| name.eq_ignore_ascii_case(service))
     }
 
     /// Returns whether a mesh gateway has refused a server name of `service`.
-    pub(crate) fn is_missing_route_to(&self, service: &str) -> bool {
+    pub fn is_missing_route_to(&self, service: &str) -> bool {
         let name = match self.server_name.as_str() {
             // COMPAT: older gateways only quote the name in the message.
             "" => self.error.split('"').nth(1).unwrap_or_default(),
@@ -89,7 +89,7 @@ impl ConnectionFailure {
     }
 
     /// For an ext-authz denial, returns whether the service gave no decision.
-    pub(crate) fn is_authorizer_failure(&self) -> bool {
+    pub fn is_authorizer_failure(&self) -> bool {
         match self.cause {
             // COMPAT: older sidecars and servers report no cause.
             FailureCause::Unknown => !self.error.starts_with("denied by"),
@@ -99,7 +99,7 @@ impl ConnectionFailure {
 
     /// Returns whether a terminating gateway cannot serve `self.service` at all. The gateway reports
     /// this until it is fixed, so its age does not matter.
-    pub(crate) fn is_unusable_link(&self) -> bool {
+    pub fn is_unusable_link(&self) -> bool {
         self.result == LINK_UNUSABLE
     }
 
@@ -109,10 +109,7 @@ impl ConnectionFailure {
 }
 
 /// Returns the report of each proxy that has one.
-pub(crate) async fn fetch_reports(
-    client: &Client,
-    proxies: &[CheckServiceNode],
-) -> Vec<ProxyReport> {
+pub async fn fetch_reports(client: &Client, proxies: &[CheckServiceNode]) -> Vec<ProxyReport> {
     let proxies = proxies.iter().take(MAX_REPORTS_PER_SERVICE);
     let reports = join_all(proxies.map(|proxy| fetch_report(client, proxy))).await;
     reports.into_iter().flatten().collect()
@@ -120,7 +117,7 @@ pub(crate) async fn fetch_reports(
 
 /// Returns the failures of each reporting instance. Skips critical instances, which get no
 /// connections.
-pub(crate) async fn fetch_gateway_reports(
+pub async fn fetch_gateway_reports(
     client: &Client,
     instances: &[CheckServiceNode],
 ) -> Vec<Vec<ConnectionFailure>> {

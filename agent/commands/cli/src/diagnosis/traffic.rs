@@ -20,28 +20,28 @@ use super::{
 };
 
 /// The subject of all findings about live traffic.
-pub(crate) const TRAFFIC: &str = "traffic";
+pub const TRAFFIC: &str = "traffic";
 
 /// The leader waits up to two seconds for the reports of the sidecars.
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The part of a response that the token may read.
 #[derive(Debug, Default)]
-pub(crate) struct Visible<T> {
-    pub(crate) value: T,
-    pub(crate) is_filtered: bool,
+pub struct Visible<T> {
+    pub value: T,
+    pub is_filtered: bool,
 }
 
 /// `Ok(None)` means that the agent is too old to have the endpoint.
-pub(crate) type Evidence<T> = Fetched<Option<Visible<T>>>;
+pub type Evidence<T> = Fetched<Option<Visible<T>>>;
 
 /// Returns the evidence of a cluster without a leader.
-pub(crate) fn no_leader<T>() -> Evidence<T> {
+pub fn no_leader<T>() -> Evidence<T> {
     Err(FetchError::Rejected("the cluster has no leader".to_owned()))
 }
 
 /// Reads an endpoint that needs a leader. Without one, the request would wait until its timeout.
-pub(crate) async fn fetch_evidence<T: DeserializeOwned>(
+pub async fn fetch_evidence<T: DeserializeOwned>(
     client: &Client,
     path: &str,
     query: &[(&str, &str)],
@@ -56,10 +56,7 @@ pub(crate) async fn fetch_evidence<T: DeserializeOwned>(
 }
 
 /// A proxy can start after a round of reports, so it counts as disconnected only if it misses two.
-pub(crate) async fn fetch_traffic(
-    client: &Client,
-    query: &[(&str, &str)],
-) -> Evidence<TrafficSummary> {
+pub async fn fetch_traffic(client: &Client, query: &[(&str, &str)]) -> Evidence<TrafficSummary> {
     let is_disconnected = |problem: &ProxyProblem| problem.code == ProxyProblemCode::Disconnected;
     let first = fetch_evidence::<TrafficSummary>(client, TRAFFIC_PATH, query).await?;
     let suspects = match first {
@@ -77,13 +74,13 @@ pub(crate) async fn fetch_traffic(
     Ok(second)
 }
 
-pub(crate) fn visible<T>(evidence: &Evidence<T>) -> Option<&T> {
+pub fn visible<T>(evidence: &Evidence<T>) -> Option<&T> {
     Some(&evidence.as_ref().ok()?.as_ref()?.value)
 }
 
 /// Reports why evidence is missing. An older agent causes only a warning, so that exit codes do not
 /// change during an upgrade.
-pub(crate) fn unchecked_finding<T>(evidence: &Evidence<T>) -> Option<Finding> {
+pub fn unchecked_finding<T>(evidence: &Evidence<T>) -> Option<Finding> {
     match evidence {
         Ok(Some(_)) => None,
         Ok(None) => {
@@ -100,20 +97,20 @@ pub(crate) fn unchecked_finding<T>(evidence: &Evidence<T>) -> Option<Finding> {
 }
 
 /// Returns the service that the caller dialed.
-pub(crate) fn dialed_service(row: &TrafficRow) -> &str {
+pub fn dialed_service(row: &TrafficRow) -> &str {
     if row.upstream.is_empty() { &row.destination } else { &row.upstream }
 }
 
-pub(crate) fn describe_subset(service: &str, subset: &str) -> String {
+pub fn describe_subset(service: &str, subset: &str) -> String {
     if subset.is_empty() { service.to_owned() } else { format!("subset {subset} of {service}") }
 }
 
-pub(crate) fn describe_route(name: &str) -> String {
+pub fn describe_route(name: &str) -> String {
     if name == "default" { "the default route".to_owned() } else { format!("route {name}") }
 }
 
 /// Returns a phrase such as `from web to subset v2 of api over route 1`.
-pub(crate) fn describe_path(row: &TrafficRow) -> String {
+pub fn describe_path(row: &TrafficRow) -> String {
     let dialed = dialed_service(row);
     let way = match (row.route.as_str(), dialed.eq_ignore_ascii_case(&row.destination)) {
         _ if row.is_plaintext => " without mTLS".to_owned(),
@@ -133,7 +130,7 @@ fn with_datacenter(name: &str, datacenter: &str) -> String {
 }
 
 /// Describes the errors of the last minute, and the calls among them that had one reason.
-pub(crate) fn describe_errors(row: &TrafficRow, failure: Option<&FailureCount>) -> String {
+pub fn describe_errors(row: &TrafficRow, failure: Option<&FailureCount>) -> String {
     let (errors, requests, path) = (row.recent.errors, row.recent.requests, describe_path(row));
     let reason = failure
         .map(|it| format!(", {} of them with {}", it.count, describe_reason(row, &it.reason)));
@@ -144,7 +141,7 @@ pub(crate) fn describe_errors(row: &TrafficRow, failure: Option<&FailureCount>) 
 }
 
 /// Describes a row without calls in the last minute, whose last call failed.
-pub(crate) fn describe_idle_failure(row: &TrafficRow) -> String {
+pub fn describe_idle_failure(row: &TrafficRow) -> String {
     let reason = row.total.failures.first();
     let reason =
         reason.map(|it| format!("; most common reason: {}", describe_reason(row, &it.reason)));
@@ -152,16 +149,16 @@ pub(crate) fn describe_idle_failure(row: &TrafficRow) -> String {
     format!("the last call {path} failed {age} ago{}", reason.unwrap_or_default())
 }
 
-pub(crate) fn last_failure_age(row: &TrafficRow) -> String {
+pub fn last_failure_age(row: &TrafficRow) -> String {
     format_seconds(row.seconds_since_failure.unwrap_or_default())
 }
 
-pub(crate) fn format_seconds(seconds: u64) -> String {
+pub fn format_seconds(seconds: u64) -> String {
     format_duration(i64::try_from(seconds).unwrap_or(i64::MAX))
 }
 
 /// Returns whether `reason` is a status of the application instead of a failure of the mesh.
-pub(crate) fn is_application_error(reason: &str) -> bool {
+pub fn is_application_error(reason: &str) -> bool {
     reason.starts_with("http_") || reason.starts_with("grpc_")
 }
 

@@ -6,7 +6,7 @@ use crate::go_flags;
 
 /// The request flags, which may also follow the service names.
 #[derive(Debug, clap::Args)]
-pub(crate) struct RequestFlags {
+pub struct RequestFlags {
     #[command(flatten)]
     leading: RequestParts,
     /// -path, -method and -header may also follow the service names
@@ -29,7 +29,7 @@ struct RequestParts {
 
 impl RequestFlags {
     /// Returns the API parameters that describe the request. They are empty if no flag is given.
-    pub(crate) fn query_parameters(&self) -> anyhow::Result<Vec<(&'static str, String)>> {
+    pub fn query_parameters(&self) -> anyhow::Result<Vec<(&'static str, String)>> {
         let command = go_flags::command::<RequestParts>("request");
         let matches = go_flags::read(&command, &self.trailing).map_err(|error| {
             anyhow::anyhow!(

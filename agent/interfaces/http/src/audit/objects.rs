@@ -9,7 +9,7 @@ use lictor_api::types::{
 use lictor_core::{
     fsm::{
         AclCommand, ClaimCommand, Command, ConfigEntryCommand, HolderCommand, IntentionCommand,
-        JoinCommand, KvCommand, Operation, PreparedQueryCommand, SessionCommand,
+        JoinCommand, KvCommand, Operation, PeeringCommand, PreparedQueryCommand, SessionCommand,
         txn::{CatalogVerb, KvVerb},
     },
     state::{State, acl::StoredToken},
@@ -64,6 +64,7 @@ pub(super) fn of(command: &Command, state: impl FnOnce() -> Arc<State>) -> Vec<O
             JoinCommand::DeleteToken(id) => vec![Delete.on("join-token", id)],
             JoinCommand::Admit { .. } | JoinCommand::ExtendNodeToken { .. } => Vec::new(),
         },
+        Command::Peering(command) => Vec::from_iter(of_peering(command)),
         Command::Claim(command) => of_claims(command),
         Command::VirtualAddress(it) => vec![Set.on("virtual-address", &it.service)],
         Command::GatewayRecords(it) => {
@@ -89,6 +90,15 @@ pub(super) fn of(command: &Command, state: impl FnOnce() -> Arc<State>) -> Vec<O
         | Command::Replication(_)
         | Command::Restore(_)
         | Command::SetSecurityProfile(_) => Vec::new(),
+    }
+}
+
+fn of_peering(command: &PeeringCommand) -> Option<Object> {
+    match command {
+        PeeringCommand::Invite { name, .. } => Some(Set.on("peering", name)),
+        PeeringCommand::Establish(row) => Some(Set.on("peering", &row.name)),
+        PeeringCommand::Delete { name } => Some(Delete.on("peering", name)),
+        _ => None,
     }
 }
 

@@ -19,6 +19,7 @@ use lictor_api::{
             EXPORTED_SERVICES, INGRESS_GATEWAY, PROXY_DEFAULTS, SERVICE_DEFAULTS,
             TERMINATING_GATEWAY,
         },
+        peering::ServiceExport,
     },
 };
 use lictor_core::{
@@ -197,12 +198,14 @@ async fn read_node_with_services(
         })
         .await?;
     let mut nodes: Vec<_> = node.into_iter().collect();
-    let hidden =
-        cx.retain_visible(&mut nodes, |caller, node| caller.may(&Access::read_node(&node.name)))?;
-    let filtered = cx.retain_visible(&mut services, |caller, service| {
+    let viewer = cx.catalog_viewer(request)?;
+    let hidden = retain_visible(viewer.as_ref(), &mut nodes, |caller, node| {
+        caller.may(&Access::read_node(&node.name))
+    });
+    let filtered = retain_visible(viewer.as_ref(), &mut services, |caller, service| {
         let node = nodes.first();
         node.is_some_and(|node| caller.may_see_instance(&node.name, service, ListedAs::Instance))
-    })?;
+    });
     let services = request.filtering(|| filter.apply(services)).await?;
     Ok((meta, nodes.pop(), services, hidden || filtered))
 }
@@ -232,8 +235,10 @@ pub(super) async fn exported_services(
     cx.authorize(&Access::Mesh { write: false })?;
     let mut topics = WatchSet::from(Topic::Services);
     topics.add(Topic::ConfigKind(EXPORTED_SERVICES.into()));
+    let filter = request.filter::<ServiceExport>().await?;
     let (meta, rows) = cx.read(&request, topics, gateway::exported).await?;
     cx.authorize(&Access::Mesh { write: false })?;
+    let rows = request.filtering(|| filter.apply(rows)).await?;
     Ok(Response::json(&rows)?.with_meta(&meta))
 }
 

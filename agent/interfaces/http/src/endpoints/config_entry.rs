@@ -13,7 +13,7 @@ use lictor_api::{
         ConfigEntry, InvalidEntry, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
         SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
         kinds::{self, Field},
-        unapplied::{self, Report},
+        unapplied::Report,
     },
     types::security::Rule,
 };
@@ -215,7 +215,7 @@ fn review_entries(
     limit: Duration,
 ) -> Report {
     let started = Instant::now();
-    let mut report = Report { kinds: unapplied::kinds(), ..Report::default() };
+    let mut report = Report::default();
     for entry in readable {
         let review = if started.elapsed() < limit {
             validation::review_stored_entry(stored, entry)

@@ -19,7 +19,7 @@ use super::{
     catalog::{InstanceListKind, InstanceQuery, has_meta, node_meta},
     near::ProximitySort,
 };
-use crate::{RequestExt, ResponseExt, request::retain_visible};
+use crate::{RequestExt, ResponseExt, query::requested_peer, request::retain_visible};
 
 /// `GET /v1/health/node/:node`: the checks on a node.
 pub(super) async fn list_node_checks(cx: Context, request: Request) -> Result<Response, HttpError> {
@@ -152,6 +152,10 @@ async fn respond_with_proxies(
     let (asked, service) = (cx.clone(), ServiceName::from(request.tail()));
     if service.is_empty() {
         return Err(HttpError::MissingServiceName);
+    }
+    // ACL rules name only local services.
+    if requested_peer(&request)?.is_some() {
+        return respond_with_instances(cx, request, listed).await;
     }
     cx.authorize(&Access::read_service(&service))?;
     let response = respond_with_instances(cx, request, listed).await?;

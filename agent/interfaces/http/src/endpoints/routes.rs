@@ -13,8 +13,8 @@ use lictor_runtime::metrics::Sample;
 use super::{
     acl, agent, attached_routes, catalog, claim, config_entry, connect, coordinate,
     discovery_chain, empty_targets, event, gateway_record, gateways, health, keyring, kv, operator,
-    pprof, prepared_query, rebuild, security, service_route, session, snapshot, status, traffic,
-    txn, ui,
+    peering, pprof, prepared_query, rebuild, security, service_route, session, snapshot, status,
+    traffic, txn, ui,
 };
 use crate::routes::{Action, Route};
 
@@ -178,6 +178,10 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/operator/replication/follow" [has_secrets] { GET operator::replication::get_plan, PUT operator::replication::follow }
     "/v1/operator/replication/follow-ca" { GET operator::replication::get_ca_plan, PUT operator::replication::follow_ca }
     "/v1/operator/usage" { GET operator::usage::get_usage }
+    "/v1/peering/" { GET peering::get, DELETE peering::delete }
+    "/v1/peering/establish" { POST peering::establish }
+    "/v1/peering/token" [has_secrets] { POST peering::generate_token }
+    "/v1/peerings" { GET peering::list }
     "/v1/query" { GET prepared_query::list, POST prepared_query::create }
     "/v1/query/" [has_addresses] { GET prepared_query::get, PUT prepared_query::update, DELETE prepared_query::delete }
     "/v1/session/create" [fills_in_node] { PUT session::create }

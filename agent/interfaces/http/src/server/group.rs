@@ -15,7 +15,7 @@ const HANDSHAKES_PER_PASS: usize = 32;
 
 pub(super) struct ListenerGroup {
     /// The value of the label `listener` in metrics and logs.
-    name: &'static str,
+    pub(super) name: &'static str,
     max_connections: usize,
     pub(super) slots: Arc<ConnectionLimiter>,
     handshake_turns: Semaphore,

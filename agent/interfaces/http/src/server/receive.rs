@@ -9,7 +9,7 @@ use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
 use lictor_api::{
     traffic::{MAX_REPORT_BYTES, REPORT_PATH},
-    types::kv::MAX_VALUE_BYTES,
+    types::{kv::MAX_VALUE_BYTES, peering::MAX_PEER_MESSAGE_BYTES},
 };
 use lictor_core::acl::Access;
 use lictor_telemetry::audit::{Event, note};
@@ -132,9 +132,13 @@ impl Server {
         head.extensions.insert(peer);
         head.extensions.insert(self.streams);
         let path = head.uri.path();
-        let is_xds = path.split('/').nth(1) == Some(XDS_SERVICE);
-        let (body, _share) = if is_xds || path == REPORT_PATH {
-            let limit = if is_xds { MAX_XDS_REQUEST_BYTES } else { MAX_REPORT_BYTES };
+        let stream_limit = match path {
+            _ if path.split('/').nth(1) == Some(XDS_SERVICE) => Some(MAX_XDS_REQUEST_BYTES),
+            REPORT_PATH => Some(MAX_REPORT_BYTES),
+            lictor_peering::wire::STREAM_PATH => Some(MAX_PEER_MESSAGE_BYTES),
+            _ => None,
+        };
+        let (body, _share) = if let Some(limit) = stream_limit {
             (self.clone().stream_body(incoming, peer, limit), None)
         } else {
             match self.receive_body(&mut incoming, peer).await {

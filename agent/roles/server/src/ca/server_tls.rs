@@ -50,6 +50,8 @@ const ISSUE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 pub struct ListenerTls {
     pub https: TlsConfig,
     pub grpc: TlsConfig,
+    /// Replaces `grpc` for a dialer. Only the acceptor of a peering has it.
+    pub peering: TlsConfig,
     /// Used for both incoming and outgoing server RPC.
     pub rpc: Arc<InternalRpc>,
     /// The current listener settings. The tasks that install automatically issued certificates
@@ -383,5 +385,6 @@ fn listener_certificate_names(config: &RuntimeConfig) -> Vec<String> {
     names
 }
 
+mod peering;
 #[cfg(test)]
 mod tests;

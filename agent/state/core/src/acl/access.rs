@@ -37,6 +37,8 @@ pub enum Access<'a> {
     },
     /// Read or change the CA, Raft or autopilot configuration.
     Operator { write: bool },
+    /// Read, create or delete peerings.
+    Peering { write: bool },
     /// Read or change a prepared query.
     Query {
         /// The query name, or the name prefix of a template.
@@ -96,6 +98,7 @@ impl<'a> Access<'a> {
             Self::Mesh { write } => ("mesh", level(write), None),
             Self::Node { name, write, .. } => ("node", level(write), Some(name)),
             Self::Operator { write } => ("operator", level(write), None),
+            Self::Peering { write } => ("peering", level(write), None),
             Self::Query { name, write } => ("query", level(write), Some(name)),
             Self::Service { name, write, .. } => ("service", level(write), Some(name)),
             Self::Session { node, write } => ("session", level(write), Some(node)),

@@ -119,6 +119,9 @@ impl Permissions {
                 self.allows_named_resource(Resource::Node, name, *write)
             }
             Access::Operator { write } => self.allows_unnamed_resource(&[Single::Operator], *write),
+            Access::Peering { write } => {
+                self.allows_unnamed_resource(&[Single::Peering, Single::Operator], *write)
+            }
             Access::Query { name, write } => {
                 self.allows_named_resource(Resource::Query, name, *write)
             }
@@ -137,6 +140,12 @@ impl Permissions {
     pub(super) fn may_read_all_names(&self, resource: Resource) -> bool {
         let rules = self.merged_rules(resource);
         !rules.has_deny() && self.level_permits(rules.longest_prefix(""), false)
+    }
+
+    pub(super) fn may_write_any_name(&self, resource: Resource) -> bool {
+        let rules = self.merged_rules(resource);
+        self.level_permits(rules.longest_prefix(""), true)
+            || rules.levels_under_prefix("").any(|level| level == Level::Write)
     }
 
     pub(super) fn writes_only_by_prefix(&self, resource: Resource, name: &str) -> bool {

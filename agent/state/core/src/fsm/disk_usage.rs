@@ -9,7 +9,8 @@ use lictor_api::types::{
 
 use super::{
     AclCommand, ClaimCommand, Command, ConfigEntryCommand, HolderCommand, IntentionCommand,
-    JoinCommand, KvCommand, Operation, PreparedQueryCommand, RestoreCommand, SessionCommand,
+    JoinCommand, KvCommand, Operation, PeeringCommand, PreparedQueryCommand, RestoreCommand,
+    SessionCommand,
     txn::{CatalogVerb, KvVerb},
 };
 use crate::state::State;
@@ -72,6 +73,11 @@ impl Command {
                 JoinCommand::DeleteToken(_) => Removes,
                 JoinCommand::ExtendNodeToken { .. } => Updates,
                 JoinCommand::CreateToken { .. } | JoinCommand::Admit { .. } => Adds,
+            },
+            Self::Peering(command) => match **command {
+                PeeringCommand::Delete { .. } => Removes,
+                PeeringCommand::Invite { .. } | PeeringCommand::Establish(_) => Adds,
+                _ => Updates,
             },
             Self::Transaction(operations) => {
                 let effects = operations

@@ -28,10 +28,10 @@ use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
         CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, CONSUL_ORIGIN_LEVEL, GATEWAY_API_LEVEL,
-        HOLDERS_LEVEL, LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL, PLAINTEXT_CALLS_LEVEL,
-        PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL, REBUILD_LEVEL, REPLICATION_LEVEL,
-        SECONDARY_RESTORE_LEVEL, SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL,
-        VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        HOLDERS_LEVEL, LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL, PEERING_LEVEL,
+        PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL, REBUILD_LEVEL,
+        REPLICATION_LEVEL, SECONDARY_RESTORE_LEVEL, SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL,
+        SHARED_CA_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
     },
     state::{
         Cluster, GatewayRecords, ObservedCalls, OpenRoutes, PreparedQueries, RestoreBuffer,
@@ -102,6 +102,10 @@ pub fn feature_level(saved: &State) -> u32 {
     let level = saved.cluster.feature_level.min(config_entries_level(saved));
     if saved.cluster.security.is_strict() {
         return SECURITY_PROFILE_LEVEL;
+    }
+    let names_peer = saved.prepared_queries.list().any(|it| it.service.peers().next().is_some());
+    if saved.peerings.index() > 0 || names_peer {
+        return PEERING_LEVEL;
     }
     if !saved.holders.revoked().by_service.is_empty() {
         return HOLDERS_LEVEL;
@@ -214,6 +218,7 @@ fn commit_restore(
     // the current list of revoked pods. Also keep the longest leaf certificate lifetime, because
     // certificates that were already issued stay valid.
     saved.catalog.merge_revocations(&state.catalog);
+    saved.peerings.keep_secrets(&state.peerings);
     if let (Some(saved), Some(old)) = (&mut saved.ca, &state.ca) {
         let life = saved.longest_leaf_life.max(old.max_leaf_lifetime_secs());
         Arc::make_mut(saved).longest_leaf_life = life;

@@ -82,6 +82,33 @@ pub(super) struct ModificationIndexes {
     extinction: u64,
 }
 
+impl Catalog {
+    /// Builds a catalog from the tables of a snapshot.
+    pub(super) fn from_records(
+        nodes: Vec<Arc<Node>>,
+        services: Vec<(Folded<NodeName>, Arc<NodeService>)>,
+        checks: Vec<Arc<HealthCheck>>,
+        indexes: ModificationIndexes,
+    ) -> Self {
+        let services = services.into_iter().map(|(node, it)| ((node, it.id.clone()), it));
+        let checks = checks.into_iter().map(|it| ((fold(&it.node), it.check_id.clone()), it));
+        let mut catalog = Self {
+            nodes: nodes.into_iter().map(|node| (fold(&node.name), node)).collect(),
+            services: services.collect(),
+            checks: checks.collect(),
+            indexes,
+            ..Self::default()
+        };
+        catalog.reindex();
+        catalog.recompute_quota_usage();
+        catalog
+    }
+
+    pub(super) fn service_records(&self) -> Vec<(Folded<NodeName>, Arc<NodeService>)> {
+        self.services.iter().map(|((node, _), it)| (node.clone(), it.clone())).collect()
+    }
+}
+
 /// A service instance together with its node and health checks. It borrows from the catalog, so
 /// reading it copies no records.
 #[derive(Debug, Clone, Copy)]

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use crc32fast::Hasher;
 use imbl::OrdMap;
 use lictor_api::{
-    CheckId, NodeName, ServiceId, ServiceName,
+    NodeName, ServiceName,
     types::{
         acl::{AuthMethod, BindingRule, Policy, Role},
         catalog::{Node, NodeService},
@@ -51,11 +51,12 @@ use super::{
     GatewayRecords, Kv, ObservedCalls, OpenRoutes, PreparedQueries, Replication, RestoreBuffer,
     ServiceRoutes, Sessions, State,
     acl::{StoredToken, join_token::StoredJoinToken},
-    catalog::{ModificationIndexes, fold, revoked::RevokedPods, virtual_address::VirtualAddress},
+    catalog::{ModificationIndexes, revoked::RevokedPods, virtual_address::VirtualAddress},
     gateway_record::SnapshotRow,
     holders::{HolderRow, Holders},
     kv::LockDelay,
     observed_calls::ObservedCallsRecord,
+    peering::{PeeringIndexes, Peerings, StoredPeering, imports::ImportsRecord},
     service_route::RouteRecord,
 };
 use crate::{
@@ -171,6 +172,13 @@ struct SnapshotBody {
     /// Omitted if empty, like `service_routes`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     join_tokens: Vec<Arc<StoredJoinToken>>,
+    /// Omitted if empty, like `service_routes`. So are the next two fields.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    peerings: Vec<Arc<StoredPeering>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    imports: Vec<ImportsRecord>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    peering_indexes: Option<PeeringIndexes>,
     /// Only archives have this field. See [`secrets`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sealed: Option<Bytes>,
@@ -181,12 +189,7 @@ impl State {
         SnapshotBody {
             index: self.index,
             nodes: self.catalog.nodes.values().cloned().collect(),
-            services: self
-                .catalog
-                .services
-                .iter()
-                .map(|((node, _), service)| (node.clone(), service.clone()))
-                .collect(),
+            services: self.catalog.service_records(),
             checks: self.catalog.checks.values().cloned().collect(),
             catalog_indexes: self.catalog.indexes.clone(),
             kv: self.kv.pairs.values().cloned().collect(),
@@ -235,6 +238,9 @@ impl State {
             gateway_records: self.gateway_records.to_rows(),
             holders: self.holders.rows().values().cloned().collect(),
             join_tokens: self.acl.join_tokens().cloned().collect(),
+            peerings: self.peerings.list().cloned().collect(),
+            imports: self.peerings.import_records(),
+            peering_indexes: self.peerings.stored_indexes(),
             sealed: None,
         }
     }
@@ -404,25 +410,11 @@ impl SnapshotBody {
     }
 
     fn into_state(self) -> State {
-        let mut catalog = Catalog {
-            nodes: self.nodes.into_iter().map(|node| (fold(&node.name), node)).collect(),
-            services: self
-                .services
-                .into_iter()
-                .map(|(node, service)| ((node, ServiceId::clone(&service.id)), service))
-                .collect(),
-            checks: self
-                .checks
-                .into_iter()
-                .map(|check| ((fold(&check.node), CheckId::clone(&check.check_id)), check))
-                .collect(),
-            indexes: self.catalog_indexes,
+        let catalog = Catalog {
             revoked: self.revoked_pods,
             virtual_addresses: self.virtual_addresses,
-            ..Catalog::default()
+            ..Catalog::from_records(self.nodes, self.services, self.checks, self.catalog_indexes)
         };
-        catalog.reindex();
-        catalog.recompute_quota_usage();
         let mut kv = Kv {
             pairs: self.kv.into_iter().map(|pair| (Arc::from(pair.key.as_str()), pair)).collect(),
             graveyard: self.graveyard.into_iter().collect(),
@@ -472,6 +464,7 @@ impl SnapshotBody {
             service_routes,
             gateway_records,
             holders: Holders::from_rows(self.holders),
+            peerings: Peerings::from_records(self.peerings, self.imports, self.peering_indexes),
             observed_calls: self.observed_calls.map(ObservedCalls::from_record).unwrap_or_default(),
             replication: self.replication.unwrap_or_default(),
             cluster: self.cluster,

@@ -85,9 +85,17 @@ pub enum Topic {
     RevokedHolders,
     /// One Kubernetes object. See [`Topic::kubernetes_object`].
     KubernetesObject(Arc<str>),
+    /// All peerings, with their roots and the names that they export.
+    Peerings,
+    /// A part of a peer's catalog.
+    Imported(Arc<str>, Box<Topic>),
 }
 
 impl Topic {
+    pub fn imported(peer: &str, topic: Self) -> Self {
+        Self::Imported(peer.into(), Box::new(topic))
+    }
+
     /// Returns the `Topic` that a blocking query watches for changes to one config entry. The
     /// name's case is ignored.
     pub fn config_entry(kind: &str, name: &str) -> Self {
@@ -122,6 +130,11 @@ impl WatchSet {
         if let Err(place) = self.0.binary_search(&topic) {
             self.0.insert(place, topic);
         }
+    }
+
+    /// Returns the same topics in the catalog of a peer.
+    pub fn in_peer(&self, peer: &str) -> Self {
+        Self(self.iter().map(|topic| Topic::imported(peer, topic.clone())).collect())
     }
 
     /// Frees unused capacity before the set is kept for a long time.

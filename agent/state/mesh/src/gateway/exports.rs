@@ -2,45 +2,45 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lictor_api::types::config_entry::{ConfigEntry, EXPORTED_SERVICES};
+use lictor_api::{
+    contract::CONSUL_SERVICE,
+    names::fold,
+    types::{
+        config_entry::{ExportedServices, ServiceConsumer},
+        peering::{Consumers, ServiceExport},
+    },
+};
 use lictor_core::state::State;
-use serde::Serialize;
 
 use super::catalog::{WILDCARD, typical_services};
 
-/// An exported service, as `/v1/exported-services` returns it.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ServiceExport {
-    /// The service name, with wildcards expanded.
-    pub service: String,
-    /// The clusters that may use the service.
-    pub consumers: Consumers,
+const ENTRY_NAME: &str = "default";
+
+/// Returns the exported names and their peers, with `*` expanded. The servers are never exported.
+fn exports(state: &State) -> impl Iterator<Item = (&str, &[ServiceConsumer])> {
+    let entry = state.config_entries.find::<ExportedServices>(ENTRY_NAME);
+    let all = entry.into_iter().flat_map(|entry| &entry.services).flat_map(|service| {
+        let names: Vec<&str> = match service.name.as_str() {
+            WILDCARD => typical_services(state).collect(),
+            name => vec![name],
+        };
+        names.into_iter().map(|name| (name, &service.consumers[..]))
+    });
+    all.filter(|(name, _)| !name.eq_ignore_ascii_case(CONSUL_SERVICE))
 }
 
-/// The consumers of an exported service.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Consumers {
-    /// Peer names, sorted.
-    pub peers: Vec<String>,
+/// Returns the services that are exported to `peer`, each in one spelling.
+pub fn exported_to<'a>(state: &'a State, peer: &str) -> Vec<&'a str> {
+    let own = exports(state).filter(|(_, consumers)| consumers.iter().any(|it| it.peer == peer));
+    BTreeMap::from_iter(own.map(|(name, _)| (fold(name), name))).into_values().collect()
 }
 
 /// Returns the services that are exported to at least one peer, sorted by name.
 pub fn exported(state: &State) -> Vec<ServiceExport> {
     let mut exported: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
-    for entry in state.config_entries.list(EXPORTED_SERVICES) {
-        let ConfigEntry::ExportedServices(entry) = &**entry else { continue };
-        for service in &entry.services {
-            let names: Vec<&str> = match service.name.as_str() {
-                WILDCARD => typical_services(state).collect(),
-                name => vec![name],
-            };
-            for name in names {
-                let peers = service.consumers.iter().map(|consumer| &consumer.peer);
-                exported.entry(name).or_default().extend(peers.filter(|peer| !peer.is_empty()));
-            }
-        }
+    for (name, consumers) in exports(state) {
+        let peers = consumers.iter().map(|consumer| &consumer.peer);
+        exported.entry(name).or_default().extend(peers.filter(|peer| !peer.is_empty()));
     }
     exported.retain(|_, peers| !peers.is_empty());
     let export = |(name, peers): (&str, BTreeSet<&String>)| ServiceExport {

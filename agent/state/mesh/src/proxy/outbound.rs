@@ -295,7 +295,7 @@ impl<'a> DeclaredUpstream<'a> {
         let peer = &registered.destination_peer;
         if !peer.is_empty() {
             upstream.rejection =
-                Some(format!("it is in the peer {peer:?}, and cluster peering is not supported"));
+                Some(format!("it is in the peer {peer:?}, and mesh calls do not cross peerings"));
         }
         if !path.is_empty() {
             let mode = registered.socket_mode().unwrap_or(DEFAULT_SOCKET_MODE);

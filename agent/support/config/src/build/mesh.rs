@@ -38,6 +38,7 @@ pub(super) fn connect(
     let written = written_ca_settings(&config.ca_config, &ca);
     Ok(Connect {
         enabled,
+        allows_peering: source.peering.enabled.unwrap_or(true),
         ca_encryption_key_file: config.ca_encryption_key_file.as_ref().map(PathBuf::from),
         ca: ca.with_written(written),
         default_allow,

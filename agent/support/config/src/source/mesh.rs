@@ -1,4 +1,4 @@
-//! Keys of the `connect`, `config_entries` and `kubernetes` blocks.
+//! Keys of the `connect`, `peering`, `config_entries` and `kubernetes` blocks.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,18 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{Secret, keys};
+
+section! {
+    /// Connections to other clusters.
+    PeeringSource {
+        /// Enables [cluster peering](../traffic/peering.md). Set it on all servers.
+        enabled: Option<bool> {
+            default: "true", bounds: "needs `connect.enabled`", reload: Restart, example: "false"
+        },
+        /// Only a peer can register its instances.
+        test_allow_peer_registrations: Option<Value> { ignored, example: "true" },
+    }
+}
 
 section! {
     /// Service mesh and CA settings.

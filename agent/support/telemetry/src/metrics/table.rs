@@ -156,6 +156,8 @@ metrics! {
     /// from Vault or from the primary datacenter, or else the root. Negative after its expiry.
     /// Servers only.
     gauge Seconds "mesh.active-signing-ca.expiry" => MESH_SIGNING_CA_EXPIRY [];
+    /// Peerings that are failing or terminated, or that have a rejected resource. Leader only.
+    gauge Count "peering.unhealthy" => PEERING_UNHEALTHY [];
     /// Time to apply a prepared query write.
     sample Milliseconds "prepared-query.apply" => PREPARED_QUERY_APPLY [];
     /// Time to execute a prepared query, including failover to other datacenters.

@@ -1,8 +1,8 @@
 //! The list of config entry kinds and fields that have no effect on traffic.
 
 use crate::types::config_entry::{
-    ConfigEntry, EXPORTED_SERVICES, FailoverTarget, JwksCluster, JwtProvider, MeshConfig,
-    ProxyDefaults, ServiceDefaults, ServiceResolver, UpstreamSettings,
+    ConfigEntry, FailoverTarget, JwksCluster, JwtProvider, MeshConfig, ProxyDefaults,
+    ServiceDefaults, ServiceResolver, UpstreamSettings,
     schema::{Schema, is_empty},
 };
 
@@ -15,8 +15,6 @@ pub(super) struct Limitation {
 
 /// The entries or fields that a [`Limitation`] covers.
 pub(super) enum Scope {
-    /// All entries of these kinds.
-    Kinds(&'static [&'static str]),
     /// Individual fields of an entry.
     Fields(&'static [Setting]),
     /// Fields that apply only to the sidecars of Kubernetes pods. An entry from a custom resource
@@ -60,13 +58,8 @@ const PEER: UpstreamSetting = ("Peer", |u| is_set(&u.peer));
 const CA_PROVIDER_PATH: &str =
     "JSONWebKeySet.Remote.JWKSCluster.TLSCertificates.CaCertificateProviderInstance";
 
-const NO_PEERING: &str = "lictor has no peering";
+const NO_PEERING: &str = "mesh calls and gateways do not cross peerings";
 const NO_ENVOY: &str = "neither lictor's sidecar nor Envoy receives such settings";
-
-/// Declares that all config entries of the given kinds have no effect.
-const fn whole(kinds: &'static [&'static str], consequence: &'static str) -> Limitation {
-    Limitation { scope: Scope::Kinds(kinds), consequence }
-}
 
 /// Declares that the given config entry fields have no effect.
 const fn fields(settings: &'static [Setting], consequence: &'static str) -> Limitation {
@@ -75,7 +68,6 @@ const fn fields(settings: &'static [Setting], consequence: &'static str) -> Limi
 
 /// All config entry kinds and fields that servers store but that have no effect on traffic.
 pub(super) const TABLE: &[Limitation] = &[
-    whole(&[EXPORTED_SERVICES], NO_PEERING),
     fields(
         &[
             Resolver("Redirect.Peer", |e| e.redirect.iter().any(|r| is_set(&r.peer))),

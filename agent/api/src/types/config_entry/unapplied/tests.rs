@@ -13,6 +13,7 @@ use super::{
 /// gateway fields without effect get a warning or an error from `lictor-validation`.
 const APPLIED: &[&str] = &[
     "api-gateway",
+    "exported-services",
     "file-system-certificate",
     "http-route",
     "ingress-gateway",
@@ -124,7 +125,6 @@ fn every_field_is_either_applied_or_in_the_table() {
     };
     for limitation in TABLE {
         match limitation.scope {
-            Scope::Kinds(kinds) => claims.extend(kinds.iter().map(|kind| (*kind).to_owned())),
             Scope::Fields(settings) | Scope::PodsOnly(settings) => {
                 claims.extend(settings.iter().map(claim));
             }
@@ -146,14 +146,6 @@ fn every_field_is_either_applied_or_in_the_table() {
     for claim in &claims {
         assert!(fields.iter().any(|field| covers(claim, field)), "{claim} is not a field");
     }
-}
-
-#[test]
-fn unapplied_kind_warns_for_the_whole_entry() {
-    let found = unapplied(json!({"Kind": "exported-services", "Name": "default"})).unwrap();
-    let expected = "exported-services entries are stored but not applied: lictor has no peering";
-    assert_eq!((found.partial, found.warning.as_str()), (false, expected));
-    assert!(kinds().contains(&UnappliedKind { kind: found.kind, warning: found.warning }));
 }
 
 #[test]
@@ -211,7 +203,7 @@ fn only_resolver_targets_in_peers_get_a_warning() {
     let failover = json!({"*": {"Targets": targets}});
     assert_eq!(
         warning(json!({"Kind": "service-resolver", "Name": "web", "Failover": failover})),
-        "Failover.Targets.Peer is stored but not applied: lictor has no peering"
+        "Failover.Targets.Peer is stored but not applied: mesh calls and gateways do not cross peerings"
     );
 }
 

@@ -66,9 +66,8 @@ fn has_permission(caller: &Caller, check: &PermissionCheck) -> Result<bool, Http
         "key" => Access::Key { key: name, write },
         "keyring" => Access::Keyring { write },
         "mesh" => Access::Mesh { write },
-        // Cluster peering is not implemented, so the `peering` resource uses the `operator`
-        // permissions.
-        "operator" | "peering" => Access::Operator { write },
+        "operator" => Access::Operator { write },
+        "peering" => Access::Peering { write },
         "node" => Access::Node { name: &node, write, synthetic: false },
         "query" => Access::Query { name, write },
         "service" => Access::Service { name: &service, write, of_pod: false },

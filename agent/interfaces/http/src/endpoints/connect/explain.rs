@@ -122,7 +122,7 @@ pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Res
 async fn find_query(cx: &Context, name: &str) -> Result<Arc<PreparedQuery>, HttpError> {
     let state = cx.agent.store.snapshot();
     let is_costly = prepared_query::needs_compiling(&state, name);
-    let query = pool::run_if(is_costly, || prepared_query::resolve(&state, name)).await?;
+    let query = pool::run_if(is_costly, || prepared_query::resolve_upstream(&state, name)).await?;
     if query.is_named() {
         cx.authorize(&Access::Query { name: &query.name, write: false })?;
     }

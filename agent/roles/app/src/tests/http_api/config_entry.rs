@@ -242,11 +242,11 @@ async fn unapplied_entries_are_written_with_a_warning_and_listed() {
     let empty = agent.get("/v1/internal/unapplied-config").await;
     assert_eq!(empty.json()["Entries"], json!([]));
 
-    let exports = r#"{"Kind":"exported-services","Name":"default",
-        "Services":[{"Name":"db","Consumers":[{"Peer":"west"}]}]}"#;
-    let warning = "exported-services entries are stored but not applied: lictor has no peering";
-    assert_eq!(put("/v1/config", exports).await, ("true".to_owned(), Some(warning.to_owned())));
-    assert_eq!(put("/v1/config?cas=0", exports).await, ("false".to_owned(), None));
+    let mesh = r#"{"Kind":"mesh","ValidateClusters":true}"#;
+    let warning = "ValidateClusters is stored but not applied: neither lictor's sidecar nor Envoy \
+                   receives such settings";
+    assert_eq!(put("/v1/config", mesh).await, ("true".to_owned(), Some(warning.to_owned())));
+    assert_eq!(put("/v1/config?cas=0", mesh).await, ("false".to_owned(), None));
     let gateway = r#"{"Kind":"terminating-gateway","Name":"out"}"#;
     assert_eq!(put("/v1/config", gateway).await, ("true".to_owned(), None));
     let splitter = r#"{"Kind":"service-splitter","Name":"db","Splits":[{"Weight":100}]}"#;
@@ -255,7 +255,7 @@ async fn unapplied_entries_are_written_with_a_warning_and_listed() {
     let report = agent.get("/v1/internal/unapplied-config").await;
     assert!(report.index() > empty.index());
     let expected = json!([
-        {"Kind": "exported-services", "Name": "default", "Partial": false, "Warning": warning},
+        {"Kind": "mesh", "Name": "mesh", "Partial": true, "Warning": warning},
     ]);
     assert_eq!(report.json()["Entries"], expected);
     agent.stop().await;

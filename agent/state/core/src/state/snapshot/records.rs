@@ -4,7 +4,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::SnapshotBody;
-use crate::state::{State, gateway_record::SnapshotRow, observed_calls::PairRecord};
+use crate::state::{
+    State, gateway_record::SnapshotRow, observed_calls::PairRecord, peering::imports::ImportsRecord,
+};
 
 /// A record as JSON, with the name of its type. Types that Consul has use Consul's name.
 pub type NamedRecord = (&'static str, Value);
@@ -12,11 +14,16 @@ pub type NamedRecord = (&'static str, Value);
 type Table = Box<dyn Iterator<Item = NamedRecord>>;
 
 impl State {
-    /// Lists all records. The CA's key and credentials, token secrets, the configuration of auth
-    /// methods, the tokens of prepared queries and the keys of Kubernetes Secrets are omitted.
+    /// Lists all records. The CA's key and credentials, the secrets of tokens and peerings, the
+    /// configuration of auth methods, the tokens of prepared queries and the keys of Kubernetes
+    /// Secrets are omitted.
     pub fn records(&self) -> impl Iterator<Item = NamedRecord> + use<> {
         let mut body = self.to_snapshot_body();
         body.remove_secrets();
+        self.tables(body).into_iter().flatten()
+    }
+
+    fn tables(&self, body: SnapshotBody) -> Vec<Table> {
         // The pattern names every field, so that the compiler reports a table that is not listed.
         let SnapshotBody {
             nodes,
@@ -40,6 +47,8 @@ impl State {
             revoked_pods,
             holders,
             join_tokens,
+            peerings,
+            imports,
             virtual_addresses,
             service_routes,
             gateway_records,
@@ -58,13 +67,14 @@ impl State {
             acl_index: _,
             acl_bootstrap_index: _,
             claims_index: _,
+            peering_indexes: _,
             staging: _,
             cluster: _,
             sealed: _,
         } = body;
         let roots = ca.as_ref().map(|ca| ca.roots.clone()).unwrap_or_default();
         let observed_pairs = observed_calls.map(|record| record.pairs).unwrap_or_default();
-        let tables = [
+        vec![
             table("Register", nodes, to_json),
             self.instance_table(),
             table("Register", checks, to_json),
@@ -91,9 +101,10 @@ impl State {
             table("ServiceRoute", service_routes, to_json),
             table("GatewayRecord", gateway_records, gateway_record),
             table("ObservedCall", observed_pairs, observed_pair_record),
+            table("Peering", peerings, to_json),
+            table("ImportedService", imports.into_iter().flat_map(imported_records), |it| it),
             table("Replication", replication.filter(|it| it.primary.is_some()), to_json),
-        ];
-        tables.into_iter().flatten()
+        ]
     }
 
     /// Lists the service instances with the original spelling of their node's name.
@@ -122,6 +133,10 @@ fn service_record<S: Serialize, T: Serialize>((service, record): (S, T)) -> Valu
 
 fn observed_pair_record((source, destination, history): PairRecord) -> Value {
     json!({ "Source": source, "Destination": destination, "Record": history })
+}
+
+fn imported_records(record: ImportsRecord) -> impl Iterator<Item = Value> {
+    record.services.into_iter().map(|(node, service)| json!({ "Node": node, "Service": service }))
 }
 
 fn gateway_record((cluster, row): SnapshotRow) -> Value {

@@ -60,6 +60,7 @@ impl SnapshotBody {
         swap(&mut self.config_entries, &mut other.config_entries);
         swap(&mut self.gateway_records, &mut other.gateway_records);
         swap(&mut self.holders, &mut other.holders);
+        swap(&mut self.peerings, &mut other.peerings);
         swap(&mut self.prepared_queries, &mut other.prepared_queries);
     }
 
@@ -86,6 +87,9 @@ impl SnapshotBody {
             if let HolderKind::Token { fingerprint, .. } = &mut row.holder.kind {
                 *fingerprint = 0;
             }
+        }
+        for peering in &mut self.peerings {
+            Arc::make_mut(peering).secrets = <_>::default();
         }
         for query in &mut self.prepared_queries {
             Arc::make_mut(query).token = Secret::default();

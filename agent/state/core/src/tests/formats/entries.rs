@@ -13,7 +13,7 @@ use crate::{
     fsm::{
         self, AclCommand, CaCommand, ClaimCommand, Command, ConfigEntryCommand, CoordinateCommand,
         HolderCommand, IntentionCommand, JoinCommand, KvCommand, ObservedCallsCommand, Operation,
-        PreparedQueryCommand, ReplicationCommand, RestoreCommand, SessionCommand,
+        PeeringCommand, PreparedQueryCommand, ReplicationCommand, RestoreCommand, SessionCommand,
         txn::{CatalogVerb, KvVerb},
     },
     state::{State, watch::ChangedTopics},
@@ -59,6 +59,16 @@ variants! { command, COMMANDS, Command:
     Command::SetSecurityProfile(_) => "SetSecurityProfile",
     Command::Holder(_) => "Holder",
     Command::Join(_) => "Join",
+    Command::Peering(_) => "Peering",
+}
+variants! { peering, PEERING, PeeringCommand:
+    PeeringCommand::Invite { .. } => "Peering.Invite",
+    PeeringCommand::Establish(_) => "Peering.Establish",
+    PeeringCommand::ExchangeSecret { .. } => "Peering.ExchangeSecret",
+    PeeringCommand::Accept { .. } => "Peering.Accept",
+    PeeringCommand::SetState { .. } => "Peering.SetState",
+    PeeringCommand::Import { .. } => "Peering.Import",
+    PeeringCommand::Delete { .. } => "Peering.Delete",
 }
 variants! { join, JOIN, JoinCommand:
     JoinCommand::CreateToken { .. } => "Join.CreateToken",
@@ -197,6 +207,7 @@ fn variant_names(whole: &Command) -> Vec<&'static str> {
         | Command::ServiceRoutes(_) => {}
         Command::Holder(part) => names.push(holder(part)),
         Command::Join(part) => names.push(join(part)),
+        Command::Peering(part) => names.push(peering(part)),
         Command::Kv(part) => names.push(kv(part)),
         Command::ConfigEntry(part) => names.push(config_entry(part)),
         Command::Intention(part) => names.push(intention(part)),
@@ -324,6 +335,7 @@ fn golden_file_covers_every_command_variant() {
         CLAIM,
         PREPARED_QUERY,
         JOIN,
+        PEERING,
         HOLDER,
         OBSERVED_CALLS,
         REPLICATION,

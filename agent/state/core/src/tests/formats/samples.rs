@@ -135,6 +135,7 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_holder_samples(&mut script);
     push_join_samples(&mut script);
     push_gateway_tls_sample(&mut script);
+    push_peering_samples(&mut script);
     script.commands
 }
 
@@ -161,6 +162,29 @@ fn push_gateway_tls_sample(script: &mut SampleCommandList) {
     ];
     let changes = json!({"Cluster": "east", "Updated": updated});
     script.commands.push(Command::GatewayRecords(from_json(changes)));
+}
+
+fn push_peering_samples(script: &mut SampleCommandList) {
+    let invite = |name: &str| json!({"Invite": {"id": name, "name": name, "meta": {"a": "b"}, "secret": "token"}});
+    let roots = json!({"trust_domain": "east.consul", "pems": ["root"]});
+    let acceptor = json!({"peer_id": "1", "server_name": "server", "addresses": ["a:1"], "manual_addresses": ["b:1"]});
+    let instance = json!({"node": {"Node": "n"}, "service": {"ID": "1", "Service": "db"}, "status": "passing"});
+    let dialing = json!({"server_name": "db", "spiffe_ids": ["id"], "protocol": "tcp"});
+    let resource = json!({"name": "db", "resource": {"size": 9, "dialing": dialing}, "updated": [instance], "removed": [["n", "2"]]});
+    let changes = json!([{"Roots": roots}, {"ServerAddresses": ["c:1"]}, {"Names": ["db"]}, {"Resource": resource}]);
+    let commands = [
+        invite("west"),
+        invite("deleted"),
+        json!({"Delete": {"name": "deleted"}}),
+        json!({"ExchangeSecret": {"id": "west", "establishment": "token", "stream": "stream"}}),
+        json!({"Accept": {"id": "west", "secret": "stream", "remote": {"Datacenter": "dc2"}}}),
+        json!({"SetState": {"id": "west", "state": "ACTIVE"}}),
+        json!({"Establish": {"id": "east", "name": "east", "acceptor": acceptor, "roots": roots}}),
+        json!({"Import": {"id": "east", "base": 0, "changes": changes}}),
+    ];
+    script
+        .commands
+        .extend(commands.map(|it| Command::Peering(serde_json::from_value(it).unwrap())));
 }
 
 fn push_join_samples(script: &mut SampleCommandList) {

@@ -103,7 +103,7 @@ fn unsupported_upstream_reports_reason() {
     let topics = &mut WatchSet::default();
     let compiled = compile_messages(&state, topics, Subject::Proxy(&web), options).unwrap();
     for (id, reason) in [
-        ("db:127.0.0.1:5000", "cluster peering is not supported"),
+        ("db:127.0.0.1:5000", "mesh calls do not cross peerings"),
         ("db:127.0.0.1:5001", "the proxy was started with \"told\" there"),
         ("prepared_query:nearest-db:127.0.0.1:5002", "\"nearest-db\": Query not found"),
     ] {

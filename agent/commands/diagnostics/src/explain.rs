@@ -45,7 +45,7 @@ use super::{
     Subcommand,
     api_flags::ApiFlags,
     diagnosis::{
-        FetchError, Finding, RESPONSE_TIMEOUT, Verdict, check_is_agent, fetch, format_help,
+        FetchError, Finding, RESPONSE_TIMEOUT, Verdict, check_is_agent, fetch,
         mtls::MtlsModeSettings,
         now,
         owners::NameOwners,
@@ -65,7 +65,7 @@ use requests::{catalog_entries, fetch_routing};
 const MAX_PROBED_SIDECARS: usize = 8;
 
 #[derive(Debug, clap::Args)]
-pub struct ExplainCommand {
+pub(crate) struct ExplainCommand {
     /// Admin address (host:port) of a sidecar to query for recent failures; repeatable [default:
     /// 127.0.0.1:19000, if a sidecar listens there]
     #[arg(long)]

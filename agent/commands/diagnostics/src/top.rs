@@ -38,7 +38,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const ERROR_CONTEXT: &str = "Error reading the traffic";
 
 #[derive(Debug, clap::Args)]
-pub struct TopCommand {
+pub(crate) struct TopCommand {
     /// Print the totals of the last 15 minutes and exit
     #[arg(long)]
     once: bool,

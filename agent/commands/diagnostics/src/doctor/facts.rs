@@ -11,6 +11,7 @@ use lictor_api::{
         connect::CaRootList,
         gateway::GatewayReport,
         operator::{OperatorHealth, ServerHealth},
+        peering::Peering,
         rebuild::RebuildStatus,
         security::SecurityReport,
         traffic::{EmptyTarget, TrafficSummary},
@@ -64,6 +65,7 @@ pub(super) struct DoctorFacts {
     pub(super) degraded: Evidence<ProblemList>,
     pub(super) rebuild: Evidence<RebuildStatus>,
     pub(super) security: Evidence<SecurityReport>,
+    pub(super) peerings: Evidence<Vec<Peering>>,
     pub(super) federation: Federation,
     /// Lists the gateways and services that the checks omit.
     pub(super) elsewhere: Option<Finding>,

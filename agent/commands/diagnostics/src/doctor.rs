@@ -1,5 +1,6 @@
 //! `lictor doctor`: diagnoses problems with an agent and its cluster, and suggests fixes.
 
+mod addresses;
 mod application_ports;
 mod attached_routes;
 mod authority;
@@ -14,6 +15,7 @@ mod facts;
 mod gateways;
 mod judge;
 mod links;
+mod peering;
 mod rebuild;
 mod replication;
 mod security;
@@ -34,6 +36,7 @@ use lictor_api::{
         attached_route::ATTACHED_ROUTES_PATH,
         config_entry::unapplied::REPORT_PATH,
         gateway::{GATEWAYS_PATH, PATHS_PARAMETER},
+        peering::PEERINGS_PATH,
         rebuild::REBUILD_PATH,
         security::SECURITY_PATH,
         traffic::EMPTY_TARGETS_PATH,
@@ -47,7 +50,7 @@ use super::{
     diagnosis::{
         DiagnosisReport, Fetched, Verdict, check_is_agent, check_status, clock_ahead, decode,
         envoy::fetch_problems,
-        fetch, fetch_unfiltered, format_help, now,
+        fetch, fetch_unfiltered, now,
         probe::{self, PortState, is_local},
         proxies::UNANSWERED,
         reach, send,
@@ -67,7 +70,7 @@ const MAX_PROBED_PORTS: usize = 16;
 const DNS_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
-pub struct DoctorCommand {
+pub(crate) struct DoctorCommand {
     /// Output format: pretty or json
     #[arg(long, default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
@@ -193,6 +196,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         degraded: Ok(None),
         rebuild: Ok(None),
         security: Ok(None),
+        peerings: Ok(None),
         federation: Federation::default(),
         ports: BTreeMap::new(),
         dns: None,
@@ -221,6 +225,7 @@ async fn add_leader_facts(client: &Client, facts: &mut DoctorFacts) {
         rebuild,
         federation,
         security,
+        peerings,
         (),
     ) = tokio::join!(
         fetch_traffic(client, &[]),
@@ -233,12 +238,13 @@ async fn add_leader_facts(client: &Client, facts: &mut DoctorFacts) {
         Box::pin(fetch_evidence(client, REBUILD_PATH, &[])),
         Box::pin(Federation::fetch(client)),
         Box::pin(fetch_evidence(client, SECURITY_PATH, &[])),
+        Box::pin(fetch_evidence(client, PEERINGS_PATH, &[])),
         entries::retry_if_slow(client, &mut facts.unapplied),
     );
     (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
     (facts.gateways, facts.links, facts.rebuild) = (gateways, links, rebuild);
     (facts.envoy_problems, facts.degraded, facts.security) = (envoys, degraded, security);
-    facts.attached_routes = attached_routes;
+    (facts.attached_routes, facts.peerings) = (attached_routes, peerings);
     facts.elsewhere = Box::pin(elsewhere::omit(client, facts)).await;
 }
 

@@ -75,6 +75,7 @@ fn healthy_facts() -> DoctorFacts {
         }),
         rebuild: Ok(None),
         security: Ok(None),
+        peerings: Ok(None),
         webhook: None,
         elsewhere: None,
         now: NOW,

@@ -177,7 +177,7 @@ fn registered_upstream_finding(
     };
     if !upstream.destination_peer.is_empty() {
         return broken(
-            "cluster peering is not supported",
+            "mesh calls do not cross peerings",
             "remove the upstream's destination_peer",
         );
     }

@@ -11,7 +11,7 @@ use lictor_api::{
 
 use super::{
     authority, certificates, default_policy, degraded, entries, envoy,
-    facts::{AgentSelf, DnsProbe, DoctorFacts, MEMBER_STATUS_ALIVE, gossip_address},
+    facts::{AgentSelf, DnsProbe, DoctorFacts, gossip_address},
     gateways, rebuild, traffic,
 };
 use crate::{
@@ -148,7 +148,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
         findings.retain(|it| it.subject != GATEWAY || it.verdict != Verdict::Ok);
     }
     findings.extend(critical_services_finding(facts));
-    findings.extend(ip_family_finding(facts).or_else(|| advertised_address_finding(facts)));
+    findings.extend(super::addresses::finding(facts));
     findings.extend(clock_skew_findings(facts));
     findings.extend(dns_server_finding(facts, has_leader));
     findings.extend(authority::findings(facts, has_leader));
@@ -170,6 +170,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     findings.extend(entries::findings(&facts.unapplied, &facts.gateways, has_leader));
     // The summary quotes the first warning, which should be about this datacenter.
     findings.extend(other_datacenters);
+    findings.extend(super::peering::findings(&facts.peerings, facts.servers.is_ok()));
     findings.extend(facts.elsewhere.clone());
     findings
 }
@@ -422,43 +423,6 @@ fn describe_port_probe(facts: &DoctorFacts, address: &str, what: &str) -> String
         }
     };
     format!(": {seen}")
-}
-
-/// Finds a member in another IP family, such as an IPv6 machine that advertises its Docker bridge.
-/// Gossip keeps such a member alive, because its own messages arrive.
-fn ip_family_finding(facts: &DoctorFacts) -> Option<Finding> {
-    let own = facts.advertised()?;
-    let members = facts.members.iter().flatten().filter(|it| it.status == MEMBER_STATUS_ALIVE);
-    let (name, other) = members
-        .filter_map(|member| Some((&member.name, gossip_address(member)?)))
-        .find(|(_, address)| address.is_ipv6() != own.is_ipv6())?;
-    let text = format!(
-        "the agent advertises {own} and {name} advertises {other}, so IPv4 and IPv6 are mixed"
-    );
-    let mend = "set advertise_addr to an address in the same IP family on all agents";
-    Some(Finding::new(Verdict::Warning, "address", text, mend))
-}
-
-/// Checks that the agent is reachable at its advertised address.
-fn advertised_address_finding(facts: &DoctorFacts) -> Option<Finding> {
-    let at = facts.advertised()?;
-    let mut members = facts.members.iter().flatten().filter_map(gossip_address);
-    let has_others = members.any(|member| !member.ip().is_loopback());
-    let mend = "set advertise_addr to an address of this machine that other agents can reach";
-    let broken = |text: String| Some(Finding::new(Verdict::Broken, "address", text, mend));
-    if at.ip().is_loopback() && has_others {
-        return broken(format!("the agent advertises loopback address {at} to other machines"));
-    }
-    match facts.ports.get(&at.to_string())? {
-        PortState::Open => Some(Finding::ok("address", format!("the agent is reachable at {at}"))),
-        PortState::Closed => broken(format!("the agent advertises {at}, where nothing listens")),
-        PortState::Unreachable => Some(Finding::new(
-            Verdict::Warning,
-            "address",
-            format!("the agent advertises {at}, which this machine cannot reach"),
-            mend,
-        )),
-    }
 }
 
 /// Compares the agent's clock with this machine's clock and with a server's clock.

@@ -213,7 +213,7 @@ fn reports_missing_registrations() {
     );
     assert_fault_is_reported(
         Verdict::Broken,
-        "127.0.0.1:5000 cannot be used: cluster p",
+        "127.0.0.1:5000 cannot be used: mesh calls",
         |facts| {
             let sidecar = Arc::make_mut(&mut facts.source.endpoints.as_mut().unwrap()[0].service);
             sidecar.proxy.upstreams[0].destination_peer = "east".to_owned();
