@@ -32,6 +32,7 @@ mod observed_traffic;
 mod operator;
 mod oversized;
 mod partitioned_clients;
+mod peering;
 mod pod_api_server;
 mod replaced;
 mod route_memory;

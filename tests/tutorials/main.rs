@@ -25,6 +25,7 @@ mod install;
 mod kv;
 mod namespaces;
 mod nomad;
+mod peering;
 mod rig;
 mod routing;
 mod run;

@@ -68,13 +68,14 @@ fn docs_path(name: &str) -> PathBuf {
 }
 
 /// Returns the pages of `docs/traffic` in the order of the manual's index. Unlisted pages are last.
-/// The egress page is omitted, because it needs an external service.
+/// Pages that need an external service or a second cluster are omitted.
 pub(crate) fn traffic_pages() -> Vec<String> {
     let index = fs::read_to_string(docs_path("README.md")).unwrap();
     let mut pages: Vec<String> = fs::read_dir(docs_path("traffic"))
         .unwrap()
         .map(|file| format!("traffic/{}", file.unwrap().file_name().to_string_lossy()))
-        .filter(|page| page.ends_with(".md") && page != "traffic/egress.md")
+        .filter(|page| page.ends_with(".md"))
+        .filter(|page| !["traffic/egress.md", "traffic/peering.md"].contains(&page.as_str()))
         .collect();
     pages.sort();
     pages.sort_by_key(|page| index.find(&format!("]({page})")).unwrap_or(usize::MAX));
