@@ -18,6 +18,18 @@ use crate::support::{
 /// Starts a gateway with one mirror for each address and percentage.
 async fn start_gateway(application: SocketAddr, mirrors: &[(SocketAddr, u32)]) -> Gateway {
     let gateway = Gateway::start(Protocol::Http, &[plaintext(unused_address())]).await;
+    // The response to a preflight shows an update. The policy precedes the application, because a
+    // preflight that is still forwarded could wait there.
+    let preflight = "OPTIONS / HTTP/1.1\r\norigin: https://a.test\r\naccess-control-request-method: GET\r\nend:";
+    let wait_for_preflight = async |text: &str| {
+        let applies = || async { request(gateway.http, preflight).await.unwrap().contains(text) };
+        eventually("the update applies", applies).await;
+    };
+    let cors = v1::Cors { allow_origins: vec!["*".to_owned()], ..<_>::default() };
+    gateway.server.mesh.update_sidecar_config(NAME, |config| {
+        config.virtual_hosts[0].routes[0].cors = Some(cors.clone());
+    });
+    wait_for_preflight("HTTP/1.1 204 ").await;
     gateway.server.mesh.update_sidecar_config(NAME, |config| {
         config.upstreams[0].endpoints = vec![plaintext(application)];
         let route = &mut config.virtual_hosts[0].routes[0];
@@ -31,13 +43,9 @@ async fn start_gateway(application: SocketAddr, mirrors: &[(SocketAddr, u32)]) -
                 v1::RequestMirror { backend: id.clone(), service: id, numerator, denominator: 100 };
             route.splits[0].mirrors.push(mirror);
         }
-        // The answer to a preflight shows the update without a request to any backend.
-        route.cors = Some(v1::Cors { allow_origins: vec!["*".to_owned()], ..<_>::default() });
+        route.cors = Some(v1::Cors { allow_headers: vec!["x-updated".to_owned()], ..cors });
     });
-    let preflight = "OPTIONS / HTTP/1.1\r\norigin: https://a.test\r\naccess-control-request-method: GET\r\nend:";
-    let applies =
-        || async { request(gateway.http, preflight).await.unwrap().starts_with("HTTP/1.1 204 ") };
-    eventually("the mirrors apply", applies).await;
+    wait_for_preflight("x-updated").await;
     gateway
 }
 
