@@ -189,16 +189,35 @@ fn unreachable_addresses_fail_their_checks() {
     register(&dual, "old", &json!({"Config": {"bind_address": "0.0.0.0"}}));
     dual.spawn("old", "consul connect proxy -sidecar-for old");
     wait_for_check(&server, "old-sidecar-proxy", "warning", "not on the node's IPv6 address");
+    let gateway = "consul connect proxy -gateway ingress -register -address :8444 -service";
+    dual.spawn("edge", &format!("{gateway} edge -bind-address lan=127.0.0.1:8444"));
+    wait_for_check(&server, "edge", "critical", "no bind address of the gateway accepts");
 
-    let gossip_status = |node: &str| {
-        let checks = get(&server, &format!("/v1/health/node/{node}"))?;
+    let gossip_check = |server: &Machine, node: &str| {
+        let checks = get(server, &format!("/v1/health/node/{node}"))?;
         let mut checks = checks.as_array().unwrap().iter();
         let check = checks.find(|it| it["CheckID"] == "serfHealth").ok_or("no gossip check")?;
-        Ok::<_, String>(check["Status"].clone())
+        Ok::<_, String>(check.clone())
     };
-    wait_for("a critical node", || {
-        (gossip_status("bridged")? == "critical").then_some(()).ok_or_else(|| server.log())
+    let wait_for_probe = |server: &Machine| {
+        wait_for("a probe", || {
+            let log = server.log();
+            log.contains("unreachable address in another IP family").then_some(()).ok_or(log)
+        });
+    };
+    wait_for_probe(&server);
+    wait_for("a passing node", || {
+        let check = gossip_check(&server, "dual")?;
+        (check["Status"] == "passing").then_some(()).ok_or_else(|| check.to_string())
     });
-    assert!(server.log().contains("unreachable address in another IP family"));
-    assert_eq!(gossip_status("dual").unwrap(), "passing");
+    let critical = wait_for("a critical node", || {
+        let check = gossip_check(&server, "bridged")?;
+        (check["Status"] == "critical").then_some(check).ok_or_else(|| server.log())
+    });
+
+    // A new leader must not report the node as passing before its first probe.
+    server.kill();
+    server.restart();
+    wait_for_probe(&server);
+    assert_eq!(gossip_check(&server, "bridged").unwrap()["ModifyIndex"], critical["ModifyIndex"]);
 }

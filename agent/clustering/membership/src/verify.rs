@@ -28,6 +28,7 @@ const OTHER_FAMILY_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of consecutive failed probes after which such a member counts as failed.
 const OTHER_FAMILY_ATTEMPTS: usize = 3;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const UNVERIFIED: MemberStatus = MemberStatus::Leaving;
 
 /// A report that needs verification. A change of any field starts a new verification.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +52,8 @@ struct Verification {
 impl Pool {
     /// Returns the members with their verified status, and the future that keeps them current.
     ///
-    /// A member whose failure is unconfirmed has the status [`MemberStatus::Leaving`].
+    /// A member that is not verified yet has the status [`MemberStatus::Leaving`], so its node
+    /// keeps its health after an election.
     pub fn verified_members(&self) -> (watch::Receiver<Arc<Vec<Member>>>, BoxFuture<'static, ()>) {
         let mut changes = self.changes();
         let mut verifier =
@@ -107,24 +109,27 @@ impl Pool {
         (report, MemberStatus::Failed)
     }
 
-    /// Waits until the member's reachability differs from `was_reachable`.
-    async fn await_reachability_change(&self, report: &Report, was_reachable: bool) {
-        while self.is_reachable(report).await == was_reachable {
-            sleep(OTHER_FAMILY_INTERVAL).await;
+    /// Waits until the member's status differs from `known`.
+    async fn next_status(&self, report: &Report, known: MemberStatus) -> MemberStatus {
+        loop {
+            match self.is_reachable(report).await {
+                true if known != MemberStatus::Alive => return MemberStatus::Alive,
+                false if known != MemberStatus::Failed => break,
+                _ => sleep(OTHER_FAMILY_INTERVAL).await,
+            }
         }
-        if was_reachable {
-            tracing::warn!(target: "agent.serf", member = %report.name, address = %report.address, "member advertises an unreachable address in another IP family; set its advertise_addr");
-        }
+        tracing::warn!(target: "agent.serf", member = %report.name, address = %report.address, "member advertises an unreachable address in another IP family; set its advertise_addr");
+        MemberStatus::Failed
     }
 
     fn probe_results(self, report: Report) -> BoxStream<'static, (Report, MemberStatus)> {
         if report.status == MemberStatus::Failed {
             return self.confirm_failure(report).into_stream().boxed();
         }
-        let changes = stream::unfold((self, report, true), |(pool, report, was)| async move {
-            pool.await_reachability_change(&report, was).await;
-            let status = if was { MemberStatus::Failed } else { MemberStatus::Alive };
-            Some(((report.clone(), status), (pool, report, !was)))
+        let start = (self, report, UNVERIFIED);
+        let changes = stream::unfold(start, |(pool, report, known)| async move {
+            let status = pool.next_status(&report, known).await;
+            Some(((report.clone(), status), (pool, report, status)))
         });
         changes.boxed()
     }
@@ -154,17 +159,17 @@ impl Verifier {
         let mut outdated = std::mem::take(&mut self.known);
         let mut verified = members.clone();
         for (index, member) in members.iter().enumerate() {
-            let unverified = match member.status {
-                MemberStatus::Failed => MemberStatus::Leaving,
-                MemberStatus::Alive if member.address.is_ipv6() != is_ipv6 => MemberStatus::Alive,
+            match member.status {
+                MemberStatus::Failed => {}
+                MemberStatus::Alive if member.address.is_ipv6() != is_ipv6 => {}
                 _ => continue,
-            };
+            }
             let report = Report::from(member);
             let verification = outdated.remove(&report).unwrap_or_else(|| {
                 let results = self.pool.clone().probe_results(report.clone());
                 let (results, probes) = stream::abortable(results);
                 self.results.push(results.boxed());
-                Verification { status: unverified, probes }
+                Verification { status: UNVERIFIED, probes }
             });
             if verification.status != member.status {
                 Arc::make_mut(&mut verified)[index].status = verification.status;
