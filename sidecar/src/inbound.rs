@@ -30,13 +30,13 @@ mod stream;
 
 use std::{io, net::SocketAddr, sync::Arc};
 
-use lictor_api::{SpiffeId, holder::HolderId, mesh::v1};
+use lictor_api::{SpiffeId, mesh::v1};
 use lictor_copy::{Group, TlsStream, Work};
 use lictor_l7::limits::RequestLimiter;
 use lictor_runtime::accept::{ConnectionLimiter, Slot, WhenFull};
 use lictor_sidecar_authorization::{
     Authorizer, Caller, Connector,
-    policy::{Denied, Policy},
+    policy::{Denied, Policy, Source},
 };
 use lictor_sidecar_base::{
     count::{ConnectionCounter, ConnectionGuard},
@@ -116,15 +116,17 @@ struct AuthenticatedClient {
 }
 
 impl AuthenticatedClient {
-    /// A backend ignores the port. Another port would also bypass the service's HTTP checks.
+    /// A backend ignores the port. Another port would also bypass the service's HTTP checks. An
+    /// export covers only the default port.
     fn request_port(&mut self, port: Option<u16>) {
-        self.port = port.filter(|_| self.backend.is_none());
+        self.port = port.filter(|_| self.backend.is_none() && self.peer.peered_cluster().is_none());
     }
 
     /// Describes the client for authorization.
     fn describe(&self, record: &Record) -> Caller {
         Caller {
             id: self.id.clone(),
+            is_peered: self.peer.peered_cluster().is_some(),
             holder: self.peer.holder(),
             address: record.src_addr,
             local_address: self.stream.tcp().local_addr().unwrap_or(record.src_addr),
@@ -239,7 +241,7 @@ impl Inbound {
             };
             client = next;
             record = self.open_log_record(from);
-            record_client(&mut record, &client.id, &client.identity);
+            record_client(&mut record, &client.id, &client.peer, &client.identity);
         }
     }
 
@@ -267,7 +269,9 @@ impl Inbound {
             if !proxy.service.is_empty() {
                 record.service.clone_from(&proxy.service);
             }
-            if proxy.pod.as_ref().is_some_and(|pod| pod.transparent && pod.permissive) {
+            if proxy.pod.as_ref().is_some_and(|pod| pod.transparent && pod.permissive)
+                && client.peer.peered_cluster().is_none()
+            {
                 let source = client.id.service_name().unwrap_or_default();
                 Box::pin(self.wait_for_new_intention(source)).await;
             }
@@ -308,9 +312,9 @@ impl Inbound {
         record: &mut Record,
         has_external_authorization: bool,
     ) -> Result<(), Outcome> {
-        let (source, holder) = (client.id.service_name().unwrap_or_default(), client.peer.holder());
+        let source = Source::of_certificate(&client.id, &client.peer);
         let mut policy = self.state.policy.subscribe();
-        let admitted = authorize_client(policy.borrow().as_deref(), source, holder);
+        let admitted = authorize_client(policy.borrow().as_deref(), source);
         admitted.map_err(|denied| Outcome::because(Class::Denied, denied))?;
         let _counted = self.admit_connection(Work::Transfer)?;
         if has_external_authorization {
@@ -329,7 +333,7 @@ impl Inbound {
             // Poll the authorization branches first, so that a client that was denied while the
             // application was being dialed cannot send any data.
             biased;
-            reason = wait_until_denied(source, holder, &mut policy, backend.is_some()) => {
+            reason = wait_until_denied(source, &mut policy, backend.is_some()) => {
                 Err(Outcome::because(Class::Revoked, reason))
             }
             () = peer.wait_until_distrusted(self.state.certs.current().subscribe()) => {
@@ -387,36 +391,35 @@ async fn send_response_frame(stream: &mut TlsStream, answer: Answer) -> io::Resu
     stream.flush().await
 }
 
-fn record_client(record: &mut Record, client: &SpiffeId, own: &Identity) {
+fn record_client(record: &mut Record, client: &SpiffeId, certificate: &Peer, own: &Identity) {
     record.identity = Some(client.clone());
-    record.peer_datacenter = other_datacenter(client, &own.leaf().spiffe_id);
+    record.peer_datacenter = certificate
+        .peered_cluster()
+        .cloned()
+        .or_else(|| other_datacenter(client, &own.leaf().spiffe_id));
 }
 
 /// Authorizes a client. Without a policy, every client is denied.
-fn authorize_client(
-    policy: Option<&Policy>,
-    source: &str,
-    holder: Option<HolderId>,
-) -> Result<(), Denied> {
-    policy.map_or(Err(Denied::Intention), |policy| policy.admit(source, holder))
+fn authorize_client(policy: Option<&Policy>, source: Source<'_>) -> Result<(), Denied> {
+    policy.map_or(Err(Denied::Intention), |policy| policy.admit(source))
 }
 
 /// Waits until the policy denies the client, and returns the reason.
 async fn wait_until_denied(
-    source: &str,
-    holder: Option<HolderId>,
+    source: Source<'_>,
     policy: &mut watch::Receiver<Option<Arc<Policy>>>,
     is_linked: bool,
 ) -> &'static str {
     let is_denied =
-        |policy: &Option<Arc<Policy>>| authorize_client(policy.as_deref(), source, holder).is_err();
+        |policy: &Option<Arc<Policy>>| authorize_client(policy.as_deref(), source).is_err();
     let Ok(policy) = policy.wait_for(is_denied).await else {
         // The sender was dropped, so the policy can no longer change.
         return std::future::pending().await;
     };
-    match authorize_client(policy.as_deref(), source, holder) {
+    match authorize_client(policy.as_deref(), source) {
         Err(Denied::PodGone) => "the client's pod is gone",
         Err(Denied::TokenRevoked) => "the client's token is revoked",
+        Err(Denied::NotExported) => "the export or the peering has ended",
         // A gateway also ends the connections of an unlinked service by denying them.
         _ if is_linked => "the link was removed, or an intention now denies the connection",
         _ => "an intention now denies the connection",

@@ -22,6 +22,8 @@ pub enum FailureCause {
     ApplicationUnreachable,
     /// The request's body exceeds the limit of a gateway's access policy.
     BodyTooLarge,
+    /// The other side does not support TLS 1.3.
+    OldTlsVersion,
     /// The destination's proxy sent the result, and only that proxy has the details.
     Relayed,
     /// Any other cause, including one that only a newer version knows.
@@ -38,6 +40,7 @@ impl FailureCause {
             Self::AuthorizerFailed => "authorizer_failed",
             Self::ApplicationUnreachable => "application_unreachable",
             Self::BodyTooLarge => "body_too_large",
+            Self::OldTlsVersion => "old_tls_version",
             Self::Relayed => "relayed",
             Self::Unknown => "",
         }

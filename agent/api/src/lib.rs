@@ -29,6 +29,7 @@ pub mod network;
 pub mod ordered;
 #[cfg(feature = "pattern")]
 pub mod pattern;
+pub mod peer_name;
 pub mod pod;
 pub mod pod_relay;
 pub mod pod_rules;

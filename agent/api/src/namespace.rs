@@ -9,7 +9,10 @@
 
 use std::borrow::Cow;
 
-use crate::names::{ANY, fold};
+use crate::{
+    names::{ANY, fold},
+    peer_name,
+};
 
 /// The namespace of all unqualified names.
 pub const DEFAULT: &str = "default";
@@ -46,9 +49,16 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// Returns whether the pattern includes the service `name`, ignoring case.
+    /// Returns whether the pattern includes the service `name`, ignoring case. Only a peer's own
+    /// patterns include its services.
     pub fn matches(self, name: &str) -> bool {
+        let (peer, short) = peer_name::split(name);
         match self {
+            Self::Service(pattern) if !peer.is_empty() => {
+                let (own, pattern) = peer_name::split(pattern);
+                own == peer && Pattern::parse(pattern).matches(short)
+            }
+            _ if !peer.is_empty() => false,
             Self::Service(service) => service.eq_ignore_ascii_case(name),
             Self::Namespace(namespace) => {
                 name != ANY && namespace.eq_ignore_ascii_case(namespace_of(name))
@@ -123,15 +133,20 @@ pub fn wildcard(namespace: &str) -> String {
 }
 
 /// Returns the texts of all patterns that include `name`, narrowest first. `name` may itself be a
-/// pattern.
+/// pattern, or belong to a peer.
 pub fn patterns_matching(name: &str) -> impl Iterator<Item = Cow<'_, str>> {
+    let (peer, name) = peer_name::split(name);
     let (service, namespace) = match Pattern::parse(name) {
         Pattern::Service(_) => (Some(name), Some(namespace_of(name))),
         Pattern::Namespace(namespace) => (None, Some(namespace)),
         Pattern::Any => (None, None),
     };
     let namespace = namespace.map(|namespace| Cow::Owned(wildcard(namespace)));
-    service.map(Cow::Borrowed).into_iter().chain(namespace).chain([Cow::Borrowed(ANY)])
+    let all = service.map(Cow::Borrowed).into_iter().chain(namespace).chain([Cow::Borrowed(ANY)]);
+    all.map(move |it| match peer {
+        "" => it,
+        peer => Cow::Owned(peer_name::join(peer, &it).into_owned()),
+    })
 }
 
 /// Returns the lowercase catalog name of the service `name` in `namespace`. `owner` looks up the

@@ -26,6 +26,12 @@ pub enum SpiffeId {
         datacenter: String,
         node: String,
     },
+    /// The mesh gateway of a Consul peer: `spiffe://<trust domain>/gateway/mesh/dc/<dc>`.
+    MeshGateway {
+        /// `<cluster id>.consul`.
+        trust_domain: String,
+        datacenter: String,
+    },
     /// A certificate authority: `spiffe://<trust domain>`.
     Signing {
         /// `<cluster id>.consul`.
@@ -62,15 +68,16 @@ impl SpiffeId {
         match self {
             Self::Service { trust_domain, .. }
             | Self::Agent { trust_domain, .. }
+            | Self::MeshGateway { trust_domain, .. }
             | Self::Signing { trust_domain } => trust_domain,
         }
     }
 
-    /// Returns the service name, or `None` for an agent or a CA.
+    /// Returns the service name, or `None` for any other identity.
     pub fn service_name(&self) -> Option<&str> {
         match self {
             Self::Service { service, .. } => Some(service),
-            Self::Agent { .. } | Self::Signing { .. } => None,
+            Self::Agent { .. } | Self::MeshGateway { .. } | Self::Signing { .. } => None,
         }
     }
 }
@@ -83,6 +90,9 @@ impl fmt::Display for SpiffeId {
             }
             Self::Agent { trust_domain, datacenter, node } => {
                 write!(f, "spiffe://{trust_domain}/agent/client/dc/{datacenter}/id/{node}")
+            }
+            Self::MeshGateway { trust_domain, datacenter } => {
+                write!(f, "spiffe://{trust_domain}/gateway/mesh/dc/{datacenter}")
             }
             Self::Signing { trust_domain } => write!(f, "spiffe://{trust_domain}"),
         }
@@ -122,6 +132,9 @@ impl FromStr for SpiffeId {
             }
             ["agent", "client", "dc", datacenter, "id", node] => {
                 Ok(Self::agent(&trust_domain, datacenter, node))
+            }
+            ["gateway", "mesh", "dc", datacenter] => {
+                Ok(Self::MeshGateway { trust_domain, datacenter: datacenter.to_owned() })
             }
             _ => Err(invalid()),
         }

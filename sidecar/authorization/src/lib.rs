@@ -41,7 +41,7 @@ pub use self::{
     jwt::JwtProviders,
 };
 use self::{external::ExternalServices, rate_limit::RateLimits};
-use crate::policy::{Allowed, Denied, Policy};
+use crate::policy::{Allowed, Denied, Policy, Source};
 
 /// Interval at which prefetched key sets are checked for expiry.
 const PREFETCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,10 +50,18 @@ const PREFETCH_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct Caller {
     pub id: SpiffeId,
+    /// Whether a peered cluster has issued the certificate.
+    pub is_peered: bool,
     pub holder: Option<HolderId>,
     pub address: SocketAddr,
     pub local_address: SocketAddr,
     pub local_id: SpiffeId,
+}
+
+impl Caller {
+    pub fn source(&self) -> Source<'_> {
+        Source::new(&self.id, self.is_peered, self.holder)
+    }
 }
 
 /// The result for a request that may reach the application.
@@ -138,10 +146,9 @@ impl<C: ConfigSource> Authorizer<C> {
         normalize_request(request, &checks.normalization).map_err(normalization_refusal)?;
         // A permission can match a payload header, so a forged one must be gone by then.
         checks.jwt_providers.remove_payload_headers(&mut request.headers);
-        let source = caller.id.service_name().unwrap_or_default();
         let Allowed { verdict, is_unmatched } = checks
             .policy
-            .decide_request(source, caller.holder, request, &checks.normalization)
+            .decide_request(caller.source(), request, &checks.normalization)
             .map_err(|denied| {
                 let is_ambiguous = matches!(denied, Denied::Ambiguous(_));
                 let class = if is_ambiguous { Class::BadRequest } else { Class::Denied };

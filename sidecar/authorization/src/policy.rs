@@ -5,7 +5,8 @@
 //! does not matter. Names are case-folded on both sides, as on the servers, because a certificate
 //! carries the name as it was registered.
 //!
-//! A source names a service in every datacenter of the trust domain.
+//! A source names a service in every datacenter of the trust domain. Each peered cluster has its
+//! own intentions, and the local ones never apply to its services.
 //!
 //! This module is pure. It reports which JWTs a request needs, but does not verify them.
 
@@ -13,13 +14,14 @@ use std::{cmp::Reverse, collections::BTreeMap, fmt, sync::Arc};
 
 use http::request::Parts;
 use lictor_api::{
+    SpiffeId,
     holder::HolderId,
     mesh::v1,
     names::fold,
     namespace::{Pattern, namespace_of},
 };
 use lictor_rules::{AmbiguousRequest, Permissions, Verdict};
-use lictor_sidecar_net::tls::revocations::Revocations;
+use lictor_sidecar_net::tls::{peer::Peer, peerings::PeeredCas, revocations::Revocations};
 
 /// COMPAT: log filters select this target.
 const LOG_TARGET: &str = "lictor_sidecar::policy";
@@ -31,11 +33,41 @@ pub struct Policy {
     revoked: Arc<Revocations>,
 }
 
+/// The authenticated service whose call is decided.
+#[derive(Debug, Clone, Copy)]
+pub struct Source<'a> {
+    service: &'a str,
+    /// The trust domain, if it belongs to a peered cluster.
+    peered_domain: Option<&'a str>,
+    holder: Option<HolderId>,
+}
+
+impl<'a> Source<'a> {
+    /// `holder` comes from the client's certificate.
+    pub fn local(service: &'a str, holder: Option<HolderId>) -> Self {
+        Self { service, peered_domain: None, holder }
+    }
+
+    pub fn of_certificate(id: &'a SpiffeId, certificate: &Peer) -> Self {
+        Self::new(id, certificate.peered_cluster().is_some(), certificate.holder())
+    }
+
+    pub(crate) fn new(id: &'a SpiffeId, is_peered: bool, holder: Option<HolderId>) -> Self {
+        let service = id.service_name().unwrap_or_default();
+        match is_peered {
+            true => Self { service, peered_domain: Some(id.trust_domain()), holder: None },
+            false => Self::local(service, holder),
+        }
+    }
+}
+
 /// The reason why a client is denied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     #[error("no intention allows it")]
     Intention,
+    #[error("the service is not exported to the client's cluster")]
+    NotExported,
     #[error("the client's pod is gone")]
     PodGone,
     #[error("the client's token is revoked")]
@@ -56,6 +88,14 @@ pub enum Denied {
 struct CompiledIntentions {
     /// The intentions as the server sent them.
     received: v1::Intentions,
+    local: SourceRules,
+    /// By trust domain.
+    peered: BTreeMap<String, SourceRules>,
+    peered_cas: PeeredCas,
+}
+
+/// The rules for the services of one cluster.
+struct SourceRules {
     /// INVARIANT: hidden rules are omitted, so the narrowest match has the highest precedence.
     by_service: RuleTable,
     by_namespace: RuleTable,
@@ -90,22 +130,21 @@ impl Policy {
         Self { revoked, ..self }
     }
 
-    /// Checks that the client service `source` may open a TCP connection. `holder` comes from
-    /// the client's certificate.
-    pub fn admit(&self, source: &str, holder: Option<HolderId>) -> Result<(), Denied> {
+    /// Checks that the client may open a TCP connection.
+    pub fn admit(&self, source: Source<'_>) -> Result<(), Denied> {
         match self.intentions.rule_for(source) {
-            Rule::Allow => self.check_holder(source, holder),
+            Rule::Allow => self.check_holder(source),
             Rule::Deny(reason) => Err(*reason),
             Rule::Http { .. } => Err(Denied::HttpOnly),
         }
     }
 
     /// Checks that at least some HTTP requests of the client may be allowed.
-    pub fn admit_requests(&self, source: &str, holder: Option<HolderId>) -> Result<(), Denied> {
+    pub fn admit_requests(&self, source: Source<'_>) -> Result<(), Denied> {
         match self.intentions.rule_for(source) {
             Rule::Deny(reason) => Err(*reason),
             Rule::Http { allows_some_requests: false, .. } => Err(Denied::NoPermission),
-            Rule::Allow | Rule::Http { .. } => self.check_holder(source, holder),
+            Rule::Allow | Rule::Http { .. } => self.check_holder(source),
         }
     }
 
@@ -113,8 +152,7 @@ impl Policy {
     /// also has the JWTs that the returned verdict requires.
     pub(crate) fn decide_request(
         &self,
-        source: &str,
-        holder: Option<HolderId>,
+        source: Source<'_>,
         request: &Parts,
         settings: &v1::RequestNormalization,
     ) -> Result<Allowed<'_>, Denied> {
@@ -129,9 +167,7 @@ impl Policy {
         let is_unmatched = verdict.permission.is_none()
             && matches!(rule, Rule::Http { has_permissions: true, .. });
         match (verdict.allow, verdict.permission) {
-            (true, _) => {
-                self.check_holder(source, holder).map(|()| Allowed { verdict, is_unmatched })
-            }
+            (true, _) => self.check_holder(source).map(|()| Allowed { verdict, is_unmatched }),
             (false, Some(index)) => Err(Denied::Permission(index + 1)),
             (false, None) => Err(Denied::NoPermission),
         }
@@ -141,22 +177,32 @@ impl Policy {
     /// case.
     #[inline]
     pub fn allows(&self, source: &str) -> bool {
-        self.admit(source, None).is_ok()
+        self.admit(Source::local(source, None)).is_ok()
     }
 
     /// Returns whether the service `source` may send a request that was normalized with the default
     /// settings, provided that the request has all required JWTs.
     #[inline]
     pub fn allows_request(&self, source: &str, request: &Parts) -> bool {
-        self.decide_request(source, None, request, &v1::RequestNormalization::default()).is_ok()
+        self.decide_request(
+            Source::local(source, None),
+            request,
+            &v1::RequestNormalization::default(),
+        )
+        .is_ok()
     }
 
     pub fn jwt_providers(&self) -> &[v1::JwtProvider] {
         &self.intentions.received.jwt_providers
     }
 
-    fn check_holder(&self, source: &str, holder: Option<HolderId>) -> Result<(), Denied> {
-        match holder.filter(|it| self.revoked.contains(source, *it)) {
+    /// Returns the CAs of the clusters to which the service is exported.
+    pub fn peered_cas(&self) -> &PeeredCas {
+        &self.intentions.peered_cas
+    }
+
+    fn check_holder(&self, source: Source<'_>) -> Result<(), Denied> {
+        match source.holder.filter(|it| self.revoked.contains(source.service, *it)) {
             Some(id) if id.is_token() => Err(Denied::TokenRevoked),
             Some(_) => Err(Denied::PodGone),
             None => Ok(()),
@@ -166,12 +212,36 @@ impl Policy {
 
 impl From<v1::Intentions> for Policy {
     fn from(received: v1::Intentions) -> Self {
-        let mut sorted: Vec<&v1::Intention> = received.list.iter().collect();
+        let peered = received.peers.iter().filter_map(|peer| {
+            let trust_domain = peer.roots.as_ref()?.trust_domain.to_ascii_lowercase();
+            Some((trust_domain, SourceRules::compile(&peer.list, peer.default_allow)))
+        });
+        let intentions = Arc::new(CompiledIntentions {
+            local: SourceRules::compile(&received.list, received.default_allow),
+            peered: peered.collect(),
+            peered_cas: received.peers.iter().flat_map(|peer| &peer.roots).collect(),
+            received,
+        });
+        Self { intentions, revoked: Arc::default() }
+    }
+}
+
+impl CompiledIntentions {
+    fn rule_for(&self, source: Source<'_>) -> &Rule {
+        static NOT_EXPORTED: Rule = Rule::Deny(Denied::NotExported);
+        let rules = source.peered_domain.map_or(Some(&self.local), |it| self.peered.get(it));
+        rules.map_or(&NOT_EXPORTED, |rules| rules.find(source.service))
+    }
+}
+
+impl SourceRules {
+    fn compile(list: &[v1::Intention], default_allow: bool) -> Self {
+        let mut sorted: Vec<&v1::Intention> = list.iter().collect();
         // At equal precedence, a deny comes first, then permissions, then an allow.
         sorted.sort_by_key(|it| (Reverse(it.precedence), it.allow, it.http.is_some()));
         let mut by_service = BTreeMap::<String, Rule>::new();
         let mut by_namespace = BTreeMap::<String, Rule>::new();
-        let mut fallback = Rule::from_action(received.default_allow);
+        let mut fallback = Rule::from_action(default_allow);
         for intention in sorted {
             let source = fold(&intention.source);
             // A wildcard hides the later intentions for the sources that it matches.
@@ -186,18 +256,14 @@ impl From<v1::Intentions> for Policy {
             };
             rules.entry(name.to_owned()).or_insert_with(|| Rule::compile(intention));
         }
-        let intentions = Arc::new(CompiledIntentions {
-            received,
+        Self {
             by_service: RuleTable(by_service.into_iter().collect()),
             by_namespace: RuleTable(by_namespace.into_iter().collect()),
             fallback,
-        });
-        Self { intentions, revoked: Arc::default() }
+        }
     }
-}
 
-impl CompiledIntentions {
-    fn rule_for(&self, source: &str) -> &Rule {
+    fn find(&self, source: &str) -> &Rule {
         self.by_service
             .get(source)
             .or_else(|| self.by_namespace.get(namespace_of(source)))

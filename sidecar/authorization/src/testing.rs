@@ -67,6 +67,7 @@ impl BodySource for TestBody {
 pub(crate) fn caller() -> Caller {
     Caller {
         id: SpiffeId::service("td.consul", "dc1", "web"),
+        is_peered: false,
         holder: None,
         address: ([127, 0, 0, 2], 40000).into(),
         local_address: ([127, 0, 0, 1], 20000).into(),

@@ -104,7 +104,7 @@ pub struct ServiceSubset {
     pub service: String,
     /// Empty for all instances of the service.
     pub subset: String,
-    /// `None` for the sidecar's own datacenter.
+    /// `None` for the sidecar's own datacenter, and `peer:NAME` for a peered cluster.
     pub datacenter: Option<Arc<str>>,
 }
 
@@ -191,7 +191,7 @@ pub struct Endpoint {
 /// A terminating gateway or a mesh gateway on the way to an upstream's instances.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GatewayHop {
-    /// The gateway's service name.
+    /// The gateway's service name. Empty for the sidecar of a peered cluster.
     pub name: String,
     /// The TLS server name by which the gateway routes the connection.
     pub server_name: String,
@@ -200,6 +200,8 @@ pub struct GatewayHop {
     pub backend_count: usize,
     /// Changes with the instances and gateways behind a mesh gateway.
     pub backend_hash: u64,
+    /// Further identities that the endpoint of a peered cluster may present.
+    pub other_ids: Vec<SpiffeId>,
 }
 
 /// The ports and addresses of an endpoint's pod.
@@ -246,6 +248,13 @@ impl Endpoint {
     /// Returns an endpoint with weight 1 that is reached at its default port.
     pub fn new(host: String, port: u16, spiffe_id: SpiffeId) -> Self {
         Self { host, port, spiffe_id: Some(spiffe_id), weight: 1, pod: None, gateway: None }
+    }
+}
+
+impl GatewayHop {
+    /// Returns `None` if the hop only provides a server name.
+    pub fn gateway_name(&self) -> Option<&str> {
+        Some(self.name.as_str()).filter(|name| !name.is_empty())
     }
 }
 

@@ -7,6 +7,7 @@ pub mod handshake;
 pub mod hello;
 pub mod material;
 pub mod peer;
+pub mod peerings;
 pub mod pem_file;
 pub mod revocations;
 pub mod spiffe;

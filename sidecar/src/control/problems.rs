@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use lictor_api::{
+    failure::FailureCause,
     mesh::v1::{ReportedProblem, reported_problem::Code},
     types::proxy_problem::ProxyProblemCode,
 };
@@ -15,6 +16,8 @@ use super::state::State;
 const FIRST_CERTIFICATE_TIME: Duration = Duration::from_secs(10);
 /// A renewal is overdue in this last part of the lifetime.
 const OVERDUE_DIVISOR: u32 = 10;
+/// How long a caller with an old TLS version stays a problem after its last handshake.
+const OLD_TLS_PERIOD: Duration = Duration::from_secs(300);
 
 /// The most severe problems come first.
 pub(crate) fn current(state: &State) -> Vec<ReportedProblem> {
@@ -25,6 +28,7 @@ pub(crate) fn current(state: &State) -> Vec<ReportedProblem> {
         state.snapshot.borrow().withdrawal.iter().map(|it| problem(Code::AccessWithdrawn, it)),
     );
     problems.extend(state.traffic.waiting_calls());
+    problems.extend(has_old_tls_caller(state).then(|| problem(Code::OldTlsCaller, "")));
     problems.extend(state.save_error.borrow().iter().map(|it| problem(Code::StateNotSaved, it)));
     let errors =
         [state.snapshot.borrow().rejection.clone(), state.upstreams_error.borrow().clone()];
@@ -39,6 +43,13 @@ pub(crate) fn current(state: &State) -> Vec<ReportedProblem> {
     problems.extend(code.map(|code| problem(code, "")));
     problems.sort_by_key(|problem| ProxyProblemCode::from(problem.code()));
     problems
+}
+
+fn has_old_tls_caller(state: &State) -> bool {
+    let is_exported =
+        |it: &State| it.policy.borrow().as_ref().is_some_and(|it| !it.peered_cas().is_empty());
+    state.failures.has_recent_inbound(FailureCause::OldTlsVersion, OLD_TLS_PERIOD)
+        && (is_exported(state) || state.linked.borrow().values().any(|it| is_exported(it)))
 }
 
 pub(crate) fn problem(code: Code, detail: &str) -> ReportedProblem {

@@ -23,7 +23,7 @@ use std::{
 use lictor_api::mesh::v1;
 use lictor_sidecar_authorization::policy::Policy;
 use lictor_sidecar_base::target::Target;
-use lictor_sidecar_net::tls::{material::Roots, revocations::Revocations};
+use lictor_sidecar_net::tls::{material::Roots, peerings::PeeredCas, revocations::Revocations};
 
 use super::{
     pending_targets,
@@ -61,6 +61,8 @@ pub(crate) struct Snapshot {
     /// The reason why the proxy admits no traffic until its next configuration.
     pub(crate) withdrawal: Option<String>,
     pub(crate) revoked: Arc<Revocations>,
+    /// The CAs that verify the endpoints in peered clusters.
+    pub(crate) called_peers: PeeredCas,
     /// Upstreams by the ID that the stream uses.
     pub(crate) targets: BTreeMap<String, Arc<Target>>,
     /// The routes of the HTTP upstreams, by upstream ID.
@@ -162,9 +164,10 @@ impl Snapshot {
                 Err(error) => rejected.push(InvalidConfigItem::Roots(error)),
             }
         }
-        if let Some(proxy) = message.proxy {
-            self.proxy = Some(Arc::new(proxy));
+        if let Some(peers) = message.called_peers {
+            self.called_peers = peers.list.iter().collect();
         }
+        self.proxy = message.proxy.map(Arc::new).or(self.proxy.take());
         let changes_policy = message.intentions.is_some() || !message.revocations.is_empty();
         if let Some(intentions) = message.intentions {
             self.policy = Some(Arc::new(intentions.into()));

@@ -27,7 +27,7 @@ use lictor_sidecar_authorization::{ConfigSource, key_health::KeyHealth, policy::
 use lictor_sidecar_base::target::{Bind, UpstreamKey};
 use lictor_sidecar_net::{
     dial::DnsCache,
-    tls::{certs::Certs, material::Leaf, pem_file::KeyDirectories},
+    tls::{certs::Certs, chain_cache::Role, material::Leaf, pem_file::KeyDirectories},
 };
 use lictor_sidecar_telemetry::{
     access_log::{
@@ -181,6 +181,10 @@ impl State {
             self.certs.set_roots(Arc::clone(roots));
         }
         self.certs.set_revocations(&snapshot.revoked);
+        self.certs.set_peered_cas(Role::Server, &snapshot.called_peers);
+        if let Some(policy) = &snapshot.policy {
+            self.certs.set_peered_cas(Role::Client, policy.peered_cas());
+        }
         // Publish the policy last. Connections wait for it, and then need the proxy's settings.
         let policy = snapshot.policy.clone();
         self.snapshot.send_replace(Arc::new(snapshot));
@@ -344,7 +348,12 @@ mod tests {
         let admits = |pod: u64| {
             ["bank", "db"].map(|service| {
                 let policy = states[service].policy.borrow().clone().unwrap();
-                policy.admit("web", Some(PodId(pod))).is_ok()
+                policy
+                    .admit(lictor_sidecar_authorization::policy::Source::local(
+                        "web",
+                        Some(PodId(pod)),
+                    ))
+                    .is_ok()
             })
         };
         assert_eq!(admits(1), [true, true]);

@@ -304,8 +304,10 @@ fn endpoint(
     }
     let (name, server_name) = (wire.gateway, wire.server_name);
     let (backend_count, backend_hash) = (wire.backend_count as usize, wire.backend_hash);
-    let gateway =
-        is_gateway.then(|| Arc::new(GatewayHop { name, server_name, backend_count, backend_hash }));
+    let other_ids = wire.other_spiffe_ids.iter().filter_map(|id| id.parse().ok()).collect();
+    let gateway = is_gateway.then(|| {
+        Arc::new(GatewayHop { name, server_name, backend_count, backend_hash, other_ids })
+    });
     match wire.spiffe_id.parse() {
         Ok(identity) => {
             Ok(Endpoint { host, port, spiffe_id: Some(identity), weight, pod, gateway })

@@ -146,7 +146,7 @@ impl Inbound {
                 }
             };
         let (id, peer) = identify_client(chain, &identity)?;
-        record_client(record, &id, &identity);
+        record_client(record, &id, &peer, &identity);
         let (opened, port) = match first {
             None => (None, None),
             Some(Frame::Open(opened, port)) if opened != Stream::Other => {
@@ -220,7 +220,7 @@ fn identify_client(
     let certificate = chain.first().ok_or_else(|| refused(&"no client certificate"))?;
     let id = spiffe_id(certificate).map_err(|error| refused(&error))?;
     let peer = Peer::new(chain, Role::Client, identity);
-    Ok((id, peer.ok_or_else(|| refused(&"no client certificate"))?))
+    Ok((id, peer.ok_or_else(|| refused(&"the client's cluster is no longer trusted"))?))
 }
 
 /// Returns whether the peer disconnected without a protocol error, as health checks and port

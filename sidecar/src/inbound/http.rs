@@ -215,6 +215,5 @@ async fn is_streaming(session: &Session) -> bool {
 
 /// Checks that a client may send at least some requests. Without a policy, every client is denied.
 fn admit_requests(policy: Option<&Policy>, caller: &Caller) -> Result<(), Denied> {
-    let source = caller.id.service_name().unwrap_or_default();
-    policy.map_or(Err(Denied::Intention), |policy| policy.admit_requests(source, caller.holder))
+    policy.map_or(Err(Denied::Intention), |policy| policy.admit_requests(caller.source()))
 }

@@ -51,8 +51,12 @@ impl Inbound {
     /// this sidecar, and its working calls must not be denied in between.
     pub(super) async fn wait_for_new_intention(&self, source: &str) {
         let mut policy = self.state.policy.subscribe();
-        let admitted = policy
-            .wait_for(|it| it.as_ref().is_some_and(|it| it.admit_requests(source, None).is_ok()));
+        let admitted = policy.wait_for(|it| {
+            it.as_ref().is_some_and(|it| {
+                it.admit_requests(lictor_sidecar_authorization::policy::Source::local(source, None))
+                    .is_ok()
+            })
+        });
         drop(timeout(INTENTION_WAIT, admitted).await);
     }
 

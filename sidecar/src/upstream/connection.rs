@@ -264,7 +264,8 @@ async fn dial_and_handshake(
             .map_err(|error| Error::Handshake(io::Error::other(error)))?,
         None => ServerName::IpAddress(address.ip().into()),
     };
-    let config = identity.client(expected);
+    let config =
+        identity.client(expected, instance.gateway.as_ref().map_or(&[], |it| &it.other_ids));
     let secured = timeout(handshake, secure(tcp, config, name, offers)).await;
     let secured = secured.map_err(|_| Error::TimedOut(handshake))?;
     let TlsConnection { mut stream, chain, alpn } =
@@ -300,7 +301,9 @@ async fn dial_and_handshake(
 fn handshake_error(instance: &Instance, error: io::Error) -> Error {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     match (&instance.gateway, error.kind()) {
-        (Some(gateway), BrokenPipe | ConnectionReset | UnexpectedEof) => {
+        (Some(gateway), BrokenPipe | ConnectionReset | UnexpectedEof)
+            if gateway.gateway_name().is_some() =>
+        {
             Error::GatewayClosed(gateway.server_name.clone())
         }
         _ => Error::Handshake(error),

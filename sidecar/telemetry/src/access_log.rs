@@ -194,7 +194,7 @@ impl Record {
                     dst.inferred = inferred.filter(|_| self.side == Side::Outbound),
                     dst.datacenter = datacenter.filter(|_| self.side == Side::Outbound),
                     dst.addr = self.dst_addr.map(tracing::field::display),
-                    dst.gateway = self.gateway.as_ref().map(|gateway| gateway.name.as_str()),
+                    dst.gateway = self.gateway.as_ref().and_then(|gateway| gateway.gateway_name()),
                     bytes.sent = sent,
                     bytes.received = received,
                     duration_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),

@@ -41,6 +41,7 @@ enum Field {
     Gateway = 13,
     VirtualHost = 14,
     LinkedService = 16,
+    CalledPeers = 20,
 }
 
 #[derive(Clone, Default)]
@@ -76,6 +77,7 @@ impl MergedConfig {
             removed_linked_services,
             protected_addresses: _,
             removed_protected_addresses: _,
+            called_peers,
         } = update;
         let mut earlier = if *snapshot { mem::take(self).items } else { BTreeMap::new() };
         self.items.extend(earlier.remove_entry(&(Field::Roots, String::new())));
@@ -94,6 +96,7 @@ impl MergedConfig {
             self.put(Field::Proxy, proxy.as_slice(), |_| ""),
             self.put(Field::Intentions, intentions.as_slice(), |_| ""),
             self.put(Field::Gateway, gateway.as_slice(), |_| ""),
+            self.put(Field::CalledPeers, called_peers.as_slice(), |_| ""),
             self.put(Field::Routing, routings, |it| &it.upstream),
             self.put(Field::VirtualHost, virtual_hosts, |it| &it.id),
             self.put(Field::LinkedService, linked_services, |it| &it.service),

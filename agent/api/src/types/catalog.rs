@@ -326,8 +326,7 @@ pub struct Upstream {
     pub destination_type: String,
     /// Name of the service or prepared query.
     pub destination_name: String,
-    /// The cluster peer of the destination. Mesh calls do not cross peerings, so sidecars reject the
-    /// connections of an upstream that names a peer.
+    /// The peer that exports the destination. Empty for a service of this cluster.
     #[serde(skip_serializing_if = "is_default")]
     pub destination_peer: String,
     /// A named port of the destination service. Always empty, because sidecars can reach only the

@@ -15,6 +15,8 @@ pub const EXPLAIN_PATH: &str = "/v1/internal/explain";
 /// Query parameter with the `Datacenter` of the source's upstream.
 pub const UPSTREAM_DATACENTER_PARAMETER: &str = "upstream-dc";
 
+/// Query parameter with the `DestinationPeer` of the source's upstream.
+pub const UPSTREAM_PEER_PARAMETER: &str = "upstream-peer";
 /// Query parameter that skips all routing. The response then describes only the destination's own
 /// sidecars, as the target of a call from another datacenter.
 pub const DIRECT_PARAMETER: &str = "direct";
@@ -246,12 +248,20 @@ impl ExplainedTarget {
     pub fn is_local(&self) -> bool {
         self.datacenter.is_empty() && self.peer.is_empty()
     }
+
+    /// Returns the datacenter or the peer, as the rows of traffic name them.
+    pub fn location(&self) -> String {
+        match self.peer.as_str() {
+            "" => self.datacenter.clone(),
+            peer => crate::peer_name::location(peer),
+        }
+    }
 }
 
 impl From<&Intention> for DecidingIntention {
     fn from(intention: &Intention) -> Self {
         Self {
-            source_name: intention.source_name.clone(),
+            source_name: intention.source().into_owned(),
             destination_name: intention.destination_name.clone(),
             precedence: intention.precedence,
             is_from_kubernetes: intention.meta.contains_key(META_K8S_CLUSTER),

@@ -4,7 +4,7 @@
 //! They are stored as `service-intentions` config entries, one per destination. An [`Intention`]
 //! is the flat view that the intention endpoints and CLI commands show.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,9 @@ pub struct Intention {
     pub source_ns: String,
     /// Service name or `*`.
     pub source_name: String,
+    /// The peer that has the source. Empty for a local source.
+    #[serde(skip_serializing_if = "is_default")]
+    pub source_peer: String,
     /// Always `default`.
     #[serde(rename = "DestinationNS")]
     pub destination_ns: String,
@@ -55,4 +58,11 @@ pub struct Intention {
     pub create_index: u64,
     /// Raft index of the last change.
     pub modify_index: u64,
+}
+
+impl Intention {
+    /// Returns the source with its peer, in the form of [`crate::peer_name::join`].
+    pub fn source(&self) -> Cow<'_, str> {
+        crate::peer_name::join(&self.source_peer, &self.source_name)
+    }
 }

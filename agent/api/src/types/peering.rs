@@ -12,6 +12,8 @@ pub const PEERINGS_PATH: &str = "/v1/peerings";
 pub const PEERING_PATH: &str = "/v1/peering/";
 pub const TOKEN_PATH: &str = "/v1/peering/token";
 pub const ESTABLISH_PATH: &str = "/v1/peering/establish";
+/// Path of the endpoint that returns a list of [`CallProblem`]s.
+pub const CALL_PROBLEMS_PATH: &str = "/v1/internal/peer-call-problems";
 /// The gRPC service that peers call.
 pub const PEER_SERVICE: &str = "hashicorp.consul.internal.peerstream.PeerStreamService";
 /// Maximum size of one message between peers. COMPAT: Consul's dialers have the same limit.
@@ -131,6 +133,17 @@ impl PeeringProblem {
 pub struct RemoteCluster {
     pub partition: String,
     pub datacenter: String,
+}
+
+/// A setting that keeps mesh calls to or from a peer from working as intended.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CallProblem {
+    pub peer: String,
+    pub service: String,
+    /// This and the next field are only for display.
+    pub problem: String,
+    pub fix: String,
 }
 
 /// Body of a request to [`TOKEN_PATH`].

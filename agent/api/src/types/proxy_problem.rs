@@ -75,6 +75,8 @@ pub enum ProxyProblemCode {
     BackendTlsUnusable,
     /// Like `Disconnected`, while older servers cannot confirm their Envoys.
     Unconfirmed,
+    /// A caller of an exported service has offered only TLS 1.2, as Consul's Envoys do by default.
+    OldTlsCaller,
     /// No certificate of a listener has its hostname.
     CertificateMismatch,
     /// The new version of a certificate is invalid, so the previous one stays in use.
@@ -93,6 +95,7 @@ pub enum ProxyProblemCode {
 
 impl ProxyProblem {
     /// Returns a problem with the verdict, the effect and the fix of `code`.
+    #[expect(clippy::too_many_lines, reason = "one arm for each code")]
     pub fn new(code: ProxyProblemCode) -> Self {
         use ProblemVerdict::{Broken, Unknown, Warning};
         use ProxyProblemCode as Code;
@@ -160,6 +163,12 @@ impl ProxyProblem {
                 (Warning, "needs a new certificate", "renew the certificate and its chain")
             }
             Code::IdentityExpiring => (Warning, "has not renewed its mesh certificate", CHECK_CA),
+            Code::OldTlsCaller => (
+                Warning,
+                "rejects a caller that offers only TLS 1.2",
+                "if the caller is in a Consul peer, set TLS.Outgoing.TLSMaxVersion = \"TLSv1_3\" in \
+                 that cluster's mesh config entry",
+            ),
             Code::StateNotSaved => (
                 Warning,
                 "cannot save its state for a restart",
@@ -186,6 +195,7 @@ impl From<Code> for ProxyProblemCode {
             Code::ConfigNotApplied => Self::ConfigNotApplied,
             Code::KeySetUnusable => Self::KeySetUnusable,
             Code::RevokedCaller => Self::RevokedCaller,
+            Code::OldTlsCaller => Self::OldTlsCaller,
             Code::AccessPolicyUnusable => Self::AccessPolicyUnusable,
             Code::BackendTlsUnusable => Self::BackendTlsUnusable,
             Code::GatewayOutdated => Self::GatewayOutdated,

@@ -56,7 +56,8 @@ pub struct TrafficRow {
     pub source: String,
     /// The service that received the calls, after routes, redirects and failover.
     pub destination: String,
-    /// Empty for the local datacenter. Otherwise, the destination has counted the calls.
+    /// Empty for the local datacenter, and `peer:NAME` for a peer. Unless it is empty, the
+    /// destination has counted the calls.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub source_datacenter: String,
     /// Empty for the local datacenter. At most one end of a row is in another datacenter.

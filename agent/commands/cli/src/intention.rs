@@ -17,7 +17,7 @@ use lictor_api::types::intention::{Intention, IntentionAction};
 fn describe(intention: &Intention) -> String {
     let action =
         intention.action.map_or("L7 permissions".to_owned(), |action| action.as_str().to_owned());
-    format!("{} => {} ({action})", intention.source_name, intention.destination_name)
+    format!("{} => {} ({action})", intention.source(), intention.destination_name)
 }
 
 /// Returns the action selected by `-deny`. The default is allow.

@@ -36,7 +36,7 @@ use lictor_api::{
         attached_route::ATTACHED_ROUTES_PATH,
         config_entry::unapplied::REPORT_PATH,
         gateway::{GATEWAYS_PATH, PATHS_PARAMETER},
-        peering::PEERINGS_PATH,
+        peering::{CALL_PROBLEMS_PATH, PEERINGS_PATH},
         rebuild::REBUILD_PATH,
         security::SECURITY_PATH,
         traffic::EMPTY_TARGETS_PATH,
@@ -98,7 +98,8 @@ Failing calls in the mesh and subsets that match no instance count as broken. De
 warning. So do a gateway without a healthy instance, an unhealthy status of a gateway or route, and
 a backend that denies its gateway. It also warns about a Destination that no terminating gateway
 links, about a mesh gateway mode that is in use without a healthy mesh gateway, and about a route of
-a Kubernetes Service whose backend has no ready endpoint.
+a Kubernetes Service whose backend has no ready endpoint. With peers, it reports a stream that is
+down, an upstream without an export, and an export without an intention.
 
 A proxy with a taken port or an unusable certificate counts as broken. The verdict is unknown if a
 healthy proxy does not respond to the servers, has not applied its configuration, or has hanging calls.
@@ -197,6 +198,7 @@ async fn gather_facts(client: &Client) -> Result<DoctorFacts, String> {
         rebuild: Ok(None),
         security: Ok(None),
         peerings: Ok(None),
+        peer_calls: Ok(None),
         federation: Federation::default(),
         ports: BTreeMap::new(),
         dns: None,
@@ -226,6 +228,7 @@ async fn add_leader_facts(client: &Client, facts: &mut DoctorFacts) {
         federation,
         security,
         peerings,
+        peer_calls,
         (),
     ) = tokio::join!(
         fetch_traffic(client, &[]),
@@ -239,12 +242,14 @@ async fn add_leader_facts(client: &Client, facts: &mut DoctorFacts) {
         Box::pin(Federation::fetch(client)),
         Box::pin(fetch_evidence(client, SECURITY_PATH, &[])),
         Box::pin(fetch_evidence(client, PEERINGS_PATH, &[])),
+        Box::pin(fetch_evidence(client, CALL_PROBLEMS_PATH, &[])),
         entries::retry_if_slow(client, &mut facts.unapplied),
     );
     (facts.traffic, facts.empty_targets, facts.federation) = (calls, empty_targets, federation);
     (facts.gateways, facts.links, facts.rebuild) = (gateways, links, rebuild);
     (facts.envoy_problems, facts.degraded, facts.security) = (envoys, degraded, security);
-    (facts.attached_routes, facts.peerings) = (attached_routes, peerings);
+    (facts.attached_routes, facts.peerings, facts.peer_calls) =
+        (attached_routes, peerings, peer_calls);
     facts.elsewhere = Box::pin(elsewhere::omit(client, facts)).await;
 }
 

@@ -18,6 +18,7 @@ mod hop_facts;
 mod hops;
 mod judge;
 mod naming;
+mod peers;
 mod pods;
 mod proxies;
 mod rebuild;
@@ -36,6 +37,7 @@ use std::{collections::BTreeMap, mem, process::ExitCode, sync::Arc};
 use lictor_api::{
     client::{Client, Config},
     contract::POD_ADMIN_PORT,
+    peer_name,
     types::{connect::CaRoot, health::CheckServiceNode},
     upstream::{PREPARED_QUERY, is_other_datacenter},
 };
@@ -58,7 +60,9 @@ use super::{
     },
     intention::request_flags::RequestFlags,
 };
-use facts::{ExplainFacts, SidecarFailures, UpstreamChoice, address, host, is_healthy};
+use facts::{
+    CatalogEntries, ExplainFacts, SidecarFailures, UpstreamChoice, address, host, is_healthy,
+};
 use requests::{catalog_entries, fetch_routing};
 
 /// Maximum number of sidecars to probe, per service.
@@ -76,9 +80,9 @@ pub(crate) struct ExplainCommand {
     /// Output format: pretty or json
     #[arg(long, default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
-    /// Source service or gateway
+    /// Source service or gateway, or peer:PEER/SERVICE
     source: String,
-    /// Destination service, or prepared_query:NAME
+    /// Destination service, peer:PEER/SERVICE, or prepared_query:NAME
     destination: String,
     #[command(flatten)]
     request: RequestFlags,
@@ -105,6 +109,8 @@ Examples:
       Also shows recent failures of a sidecar started with -admin-bind 127.0.0.1:19000.
   lictor explain -upstream-datacenter dc2 web db
       Checks an upstream to db in dc2 that the catalog does not show, such as that of a pod.
+  lictor explain web peer:east/db
+      Checks an upstream to the peer east. With peer:east/web db, it checks that peer's calls.
   lictor explain web prepared_query:nearest-db
       Checks the instances and the failover of a prepared query.
   lictor explain web.prod db
@@ -215,6 +221,7 @@ impl ExplainCommand {
     ) -> Result<(), String> {
         let given = UpstreamChoice {
             datacenter: self.upstream_datacenter.clone().unwrap_or_default(),
+            peer: peer_name::split(&self.destination).0.to_owned(),
             query: self.destination.strip_prefix(PREPARED_QUERY).map(str::to_owned),
         };
         let Some((choice, routing)) = upstream::explain(client, facts, given, request).await else {
@@ -226,6 +233,11 @@ impl ExplainCommand {
             let of_service = Box::pin(self.query_agent(client, &names, request)).await?;
             *facts = ExplainFacts { owners: mem::take(&mut facts.owners), ..of_service };
         }
+        if !choice.peer.is_empty() {
+            // A local service with the same name is unrelated.
+            facts.destination =
+                CatalogEntries::new(&facts.destination.name, Ok(Vec::new()), Ok(Vec::new()));
+        }
         (facts.upstream, facts.routing) = (choice, routing.map(Some));
         Ok(())
     }
@@ -236,7 +248,10 @@ impl ExplainCommand {
         let destination = match self.destination.strip_prefix(PREPARED_QUERY) {
             // The name stands for the query's service until the servers have resolved it.
             Some(query) => query.to_owned(),
-            None => owners.resolve_upstream(&self.destination, &source),
+            None => match peer_name::split(&self.destination) {
+                ("", name) => owners.resolve_upstream(name, &source),
+                (_, name) => name.to_owned(),
+            },
         };
         (source, destination)
     }

@@ -179,6 +179,7 @@ impl TestAgent {
             supports_attached_routes: true,
             supports_access_policies: true,
             supports_gateway_tls: true,
+            supports_peering: true,
             key_directories: Vec::new(),
         };
         Ok(self.client.clone().watch(request).await?.into_inner())

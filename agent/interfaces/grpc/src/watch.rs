@@ -348,6 +348,7 @@ impl Watch {
             supports_attached_routes: self.request.supports_attached_routes,
             supports_access_policies: self.request.supports_access_policies,
             supports_gateway_tls: self.request.supports_gateway_tls,
+            supports_peering: self.request.supports_peering,
             key_directories: &self.request.key_directories,
             node: self.target.node(),
             viewer: viewer.as_ref(),

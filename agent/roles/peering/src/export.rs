@@ -6,17 +6,25 @@ use std::{
 };
 
 use lictor_api::{
-    contract::{META_POD_UID, META_SERVER_NAMES},
+    contract::{META_POD_UID, META_SERVER_NAMES, SIDECAR_PROXY_SUFFIX},
+    go,
     types::{
         catalog::{Locality, ServiceKind, VIRTUAL_ADDRESS},
-        config_entry::EXPORTED_SERVICES,
+        health::CheckStatus,
         peering::MAX_PEER_MESSAGE_BYTES,
     },
 };
 use lictor_core::state::{
-    Instance, State, Topic, WatchSet, catalog::fold, peering::imports::OVERALL_CHECK,
+    Instance, State, Topic, WatchSet,
+    catalog::{fold, links::ALL_SERVICES},
+    peering::imports::OVERALL_CHECK,
 };
-use lictor_mesh::gateway::exported_to;
+use lictor_mesh::{
+    peering::{
+        BACKENDS_META, ExportTarget, ExportedEndpoint, MeshExport, exported_to, mesh_export,
+    },
+    proxy::wan_address,
+};
 use prost::Message as _;
 use uuid::Uuid;
 
@@ -24,6 +32,8 @@ use crate::wire::{self, ResourceKind, Update};
 
 /// Leaves room for the envelope.
 const MAX_RESOURCE_BYTES: usize = MAX_PEER_MESSAGE_BYTES - (16 << 10);
+
+type Indexes = [Option<u64>; 3];
 
 /// What one stream has sent.
 #[derive(Default)]
@@ -35,14 +45,15 @@ pub(crate) struct Exporter {
 
 #[derive(Clone, Copy)]
 struct Version {
-    /// The index of the resource's topic, which avoids encoding an unchanged service.
-    index: Option<u64>,
+    /// The indexes of the resource's inputs, which avoid encoding an unchanged service.
+    index: Option<Indexes>,
     hash: u64,
 }
 
 /// The inputs of one round of updates.
 pub(crate) struct Round<'a> {
     pub(crate) state: &'a State,
+    pub(crate) datacenter: &'a str,
     pub(crate) peer: &'a str,
     pub(crate) subscribed: &'a BTreeSet<ResourceKind>,
     pub(crate) server_addresses: Vec<String>,
@@ -55,16 +66,16 @@ impl Exporter {
 
     /// Returns the changed resources, and adds their inputs to `topics`.
     pub(crate) fn updates(&mut self, round: Round<'_>, topics: &mut WatchSet) -> Vec<Update> {
-        let Round { state, peer, subscribed, server_addresses } = round;
+        let Round { state, datacenter, peer, subscribed, server_addresses } = round;
         topics.add(Topic::Roots);
-        topics.add(Topic::ConfigKind(EXPORTED_SERVICES.into()));
+        topics.add(Topic::ConfigEntries);
         // A wildcard depends on the names of all services.
         topics.add(Topic::Services);
         let names = exported_to(state, peer);
         let mut previous = std::mem::take(&mut self.sent);
         let mut updates = Vec::new();
         let mut offer =
-            |kind, id: &str, index: Option<u64>, encode: &mut dyn FnMut() -> Vec<u8>| {
+            |kind, id: &str, index: Option<Indexes>, encode: &mut dyn FnMut() -> Vec<u8>| {
                 if !subscribed.contains(&kind) {
                     return;
                 }
@@ -94,16 +105,44 @@ impl Exporter {
             let list = wire::Strings { items };
             offer(kind, kind.id(), None, &mut || list.encode_to_vec());
         }
-        self.oversized.retain(|name| names.contains(&name.as_str()));
+        let gateways = fold(&ALL_SERVICES.into());
+        let (mesh, entries_index) = (state.catalog.mesh(None), state.entries_index());
+        topics.add(Topic::Connect(gateways.clone()));
+        let exported = BTreeSet::from_iter(names.iter().map(|name| name.to_ascii_lowercase()));
         for name in names {
+            // The mesh endpoints of another export have this ID.
+            let stem = name.to_ascii_lowercase();
+            if stem.strip_suffix(SIDECAR_PROXY_SUFFIX).is_some_and(|it| exported.contains(it)) {
+                continue;
+            }
             let topic = Topic::Service(fold(&name.into()));
-            offer(ResourceKind::Service, name, Some(state.topic_index(&topic)), &mut || {
+            let index = [Some(state.topic_index(&topic)), None, None];
+            offer(ResourceKind::Service, name, Some(index), &mut || {
                 let instances = state.catalog.service_instances(name);
                 let typical = instances.filter(|it| it.service.kind == ServiceKind::Typical);
                 encode_instances(name, typical.map(describe), &mut self.oversized)
             });
             topics.add(topic);
+
+            let target = ExportTarget::find(&state.config_entries, datacenter, name);
+            let service = fold(&target.as_ref().map_or(name, |it| &it.service).into());
+            let index = [
+                mesh.endpoints_index(&service),
+                mesh.endpoints_index(&gateways),
+                Some(entries_index),
+            ];
+            let id = format!("{name}{SIDECAR_PROXY_SUFFIX}");
+            offer(ResourceKind::Service, &id, Some(index), &mut || {
+                let export =
+                    target.as_ref().and_then(|it| mesh_export(state, datacenter, peer, name, it));
+                let rows = export.iter().flat_map(|export| {
+                    export.endpoints.iter().map(|it| describe_endpoint(name, export, it))
+                });
+                encode_instances(&id, rows, &mut self.oversized)
+            });
+            topics.add(Topic::Connect(service));
         }
+        self.oversized.retain(|id| self.sent.contains_key(&(ResourceKind::Service, id.clone())));
         updates
     }
 }
@@ -124,6 +163,61 @@ fn encode_instances(
     value
 }
 
+/// Describes an address for mesh calls to the exported `name`. It omits the proxy's own tags and
+/// metadata.
+fn describe_endpoint(
+    name: &str,
+    export: &MeshExport<'_>,
+    endpoint: &ExportedEndpoint<'_>,
+) -> wire::Instance {
+    let (instance, dialing) = (endpoint.instance, export.dialing.clone());
+    let resource = format!("{name}{SIDECAR_PROXY_SUFFIX}");
+    // One gateway appears in many resources, and an ID must be unique on its node.
+    let id = format!("{:016x}", go::hash(format!("{resource}/{}", instance.service.id).as_bytes()));
+    let (address, port) = wan_address(&instance);
+    let wire::Instance { node, service, .. } = describe(instance);
+    let dialing = Some(wire::Dialing {
+        server_names: vec![dialing.server_name],
+        spiffe_ids: dialing.spiffe_ids,
+        protocol: dialing.protocol,
+    });
+    wire::Instance {
+        node,
+        checks: vec![overall_check(instance, (&id, &resource), endpoint.status)],
+        service: Some(wire::Service {
+            kind: "connect-proxy".to_owned(),
+            id,
+            name: resource,
+            address: address.to_owned(),
+            port: port.into(),
+            meta: BTreeMap::from([(BACKENDS_META.to_owned(), export.backends.clone())]),
+            weights: service.and_then(|it| it.weights),
+            proxy: Some(wire::Proxy {
+                destination_name: name.to_owned(),
+                destination_id: name.to_owned(),
+            }),
+            connect: Some(wire::Connect { dialing }),
+            ..wire::Service::default()
+        }),
+    }
+}
+
+/// The names and outputs of checks stay private.
+fn overall_check(
+    instance: Instance<'_>,
+    (id, name): (&str, &str),
+    status: CheckStatus,
+) -> wire::Check {
+    wire::Check {
+        node: instance.node.name.to_string(),
+        id: format!("{id}:{OVERALL_CHECK}"),
+        name: OVERALL_CHECK.to_owned(),
+        status: status.as_str().to_owned(),
+        service_id: id.to_owned(),
+        service_name: name.to_owned(),
+    }
+}
+
 fn describe(instance: Instance<'_>) -> wire::Instance {
     let Instance { node, service, .. } = instance;
     let locality = |it: &Option<Box<Locality>>| {
@@ -137,15 +231,8 @@ fn describe(instance: Instance<'_>) -> wire::Instance {
     let tagged = tagged.map(|(tag, it)| {
         (tag.clone(), wire::Address { address: it.address.clone(), port: it.port.into() })
     });
-    // The names and outputs of checks stay private.
-    let check = instance.checks().next().map(|_| wire::Check {
-        node: node.name.to_string(),
-        id: format!("{}:{OVERALL_CHECK}", service.id),
-        name: OVERALL_CHECK.to_owned(),
-        status: instance.status.as_str().to_owned(),
-        service_id: service.id.to_string(),
-        service_name: service.service.to_string(),
-    });
+    let names = (service.id.as_str(), service.service.as_str());
+    let check = instance.checks().next().map(|_| overall_check(instance, names, instance.status));
     wire::Instance {
         node: Some(wire::Node {
             // COMPAT: Consul rejects any other ID.

@@ -38,7 +38,7 @@ use lictor_core::{
     state::{State, peering::StoredPeering},
 };
 use lictor_membership::{Member, MemberStatus};
-use lictor_mesh::gateway::exported_to;
+use lictor_mesh::peering::exported_to;
 use lictor_server::{Server, ServerError};
 pub use streams::Streams;
 use tokio::sync::watch;

@@ -178,6 +178,7 @@ impl Session {
             let server_addresses = self.peers.server_addresses();
             let round = Round {
                 state: &state,
+                datacenter: &self.peers.config.datacenter,
                 peer: &self.peering.name,
                 subscribed: &kinds,
                 server_addresses,

@@ -94,12 +94,13 @@ impl Search<'_> {
         let is_empty =
             targets.all(|it| matches!(self.availability(it), Availability::Unavailable { .. }));
         let inspection = self.inspection;
-        let datacenter = |target: &Target| {
-            remote_datacenter(target, inspection.datacenter).unwrap_or_default().to_owned()
+        let datacenter = |target: &Target| match target.peer.as_str() {
+            "" => remote_datacenter(target, inspection.datacenter).unwrap_or_default().to_owned(),
+            peer => lictor_api::peer_name::location(peer),
         };
         let problem = targets_in_failover_order(chain, node)
             .find_map(|it| Some(inspection.remote_problem(it)?.describe(&datacenter(it))))
-            .or_else(|| inspection.link_problem(primary));
+            .or_else(|| inspection.link_problem(primary).filter(|_| primary.peer.is_empty()));
         is_empty.then(|| EmptyTarget {
             datacenter: datacenter(primary),
             problem: problem.unwrap_or_default(),

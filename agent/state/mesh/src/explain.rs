@@ -14,12 +14,14 @@ mod gateway_view;
 mod header_changes;
 mod hops;
 pub mod path_report;
+mod peers;
 mod service_backends;
 
 use http::request::Parts;
 use lictor_api::{
     ServiceName,
     mesh::v1,
+    peer_name,
     types::{
         catalog::Upstream,
         config_entry::{ChainOverrides, InvalidEntry},
@@ -41,7 +43,7 @@ use lictor_rules::{HeaderEditor, InvalidRule, MatchList, PrefixRewrite, shadowin
 
 use self::{
     attached::explain_attached_routes,
-    caller_mode::{is_query, registered_mode},
+    caller_mode::is_query,
     conditions::describe_conditions,
     gateway_stage::{ClientRequest, explain_gateway},
     header_changes::change_headers,
@@ -50,7 +52,7 @@ use self::{
 };
 pub(crate) use self::{
     attached::{describe_match, resolve_targets},
-    caller_mode::upstream_service,
+    caller_mode::{registered_mode, upstream_service},
     gateway_view::percent,
 };
 pub use self::{
@@ -103,9 +105,11 @@ pub enum Resolution<'a> {
     Chain,
     /// The discovery chain of an upstream that names this datacenter.
     ChainIn(&'a str),
+    /// An upstream that names this peer.
+    InPeer(&'a str),
     /// A prepared query that selects the destination. `name` is the name or ID in the upstream.
     PreparedQuery { name: &'a str, query: &'a ServiceQuery },
-    /// The source is in another datacenter, and has already chosen the local instances.
+    /// The source is in another datacenter or in a peer, and has already chosen the local instances.
     Direct,
 }
 
@@ -131,7 +135,14 @@ impl<'a> RouteQuery<'a> {
         });
         let (proxy, upstream) = declared.unzip();
         let proxy = proxy.or(proxies.first().copied());
-        registered_mode(state, self.source, proxy, upstream, self.destination)
+        let peer = if let Resolution::InPeer(peer) = self.resolution { peer } else { "" };
+        registered_mode(
+            state,
+            self.source,
+            proxy,
+            upstream,
+            &peer_name::join(peer, self.destination),
+        )
     }
 
     /// Returns whether `upstream` is the one to explain.
@@ -139,6 +150,10 @@ impl<'a> RouteQuery<'a> {
         let start = match self.resolution {
             Resolution::PreparedQuery { name, .. } => {
                 return is_query(upstream) && upstream.destination_name.eq_ignore_ascii_case(name);
+            }
+            Resolution::InPeer(peer) => {
+                return upstream.destination_peer == peer
+                    && upstream.destination_name.eq_ignore_ascii_case(self.destination);
             }
             Resolution::ChainIn(name) => name,
             Resolution::Chain | Resolution::Direct => self.datacenter,
@@ -170,6 +185,7 @@ pub fn explain_routes(
             };
         }
         Resolution::ChainIn(_) => return explain_chain(state, query, "", RefusedTargets::new()),
+        Resolution::InPeer(peer) => vec![catalogs.resolve_in_peer(peer, query.destination)],
         Resolution::PreparedQuery { query: prepared, .. } => catalogs.resolve_query(prepared),
         Resolution::Direct => {
             vec![catalogs.resolve(None, query.destination, |it| it.status != CheckStatus::Critical)]
@@ -178,7 +194,8 @@ pub fn explain_routes(
     let split = RouteExplainer::new(state, query).explain_split(targets, query.request);
     let splits = vec![ExplainedSplit { percent: 100.0, ..split }];
     let route = ExplainedRoute { name: "default".to_owned(), splits, ..ExplainedRoute::default() };
-    Ok(RouteExplanation { protocol: "tcp".to_owned(), routes: vec![route], ..Default::default() })
+    let protocol = peers::declared_protocol(state, query).unwrap_or("tcp").to_owned();
+    Ok(RouteExplanation { protocol, routes: vec![route], ..Default::default() })
 }
 
 fn explain_gateway_routes(
@@ -388,8 +405,12 @@ impl<'a> RouteExplainer<'a> {
                 target.decision = self.decide(&target.service, is_http, request);
             }
         }
-        let ExplainedTarget { service, datacenter, .. } =
+        let ExplainedTarget { service, datacenter, peer, .. } =
             targets.get(active_target).cloned().unwrap_or_default();
+        // Only the peer knows its intentions and its settings.
+        if !peer.is_empty() {
+            return ExplainedSplit { targets, active_target, ..ExplainedSplit::default() };
+        }
         let is_readable = self.may_read_service(&service);
         let inbound = self.inbound_http(&service, is_readable && datacenter.is_empty());
         // Another datacenter has its own default policy, and may have its own intentions.
@@ -450,6 +471,9 @@ impl<'a> RouteExplainer<'a> {
     }
 
     fn explain_target(&self, resolved: ResolvedTarget) -> ExplainedTarget {
+        if !resolved.peer.is_empty() {
+            return self.explain_peer_target(resolved);
+        }
         let is_readable = self.may_read_service(&resolved.service);
         let mode = match is_readable && !resolved.datacenter.is_empty() {
             true => target_mode(&self.state.config_entries, &resolved.service, self.source_mode),
@@ -480,6 +504,7 @@ impl<'a> RouteExplainer<'a> {
             fix: it.fix,
             ..Default::default()
         });
+        let refusal = self.refusal_of_peer(&service).or(refusal);
         let (healthy, problem) = match path.problem {
             _ if refusal.is_some() => (Some(0), refusal),
             // Without data from the datacenter, the count reveals nothing about its nodes.
@@ -524,7 +549,10 @@ impl<'a> RouteExplainer<'a> {
 fn find_active_target(targets: &[ExplainedTarget]) -> usize {
     // A target with hidden health counts as healthy, so that the choice reveals nothing.
     let is_usable = |target: &ExplainedTarget| target.healthy != Some(0);
-    let current = targets.iter().position(|target| is_usable(target) && target.problem.is_empty());
+    // A peer's endpoints keep their rank while its stream is down.
+    let is_current =
+        |target: &ExplainedTarget| target.problem.is_empty() || !target.peer.is_empty();
+    let current = targets.iter().position(|target| is_usable(target) && is_current(target));
     current.or_else(|| targets.iter().position(is_usable)).unwrap_or(0)
 }
 

@@ -6,7 +6,6 @@ mod api_listeners;
 mod api_routes;
 mod builder;
 mod catalog;
-mod exports;
 mod guards;
 mod host_table;
 mod ingress_routes;
@@ -34,18 +33,18 @@ use lictor_core::{
 };
 
 use self::{builder::RouteBuilder, route_entry::RouteEntry};
-pub use self::{
-    catalog::{GatewayService, ServiceReference, ingress, services},
-    exports::{exported, exported_to},
-    kubernetes::pod_gateway,
-    model::GatewayRoutes,
-    status::{has_status, watch_status, with_status, with_visible_status},
-};
 pub(crate) use self::{
+    catalog::typical_services,
     guards::{Guards, Refusal, RefusedTargets},
     host_table::sort_by_precedence,
     model::{Backend, ServiceBackend},
     tls::MESH_CERTIFICATE,
+};
+pub use self::{
+    catalog::{GatewayService, ServiceReference, ingress, services},
+    kubernetes::pod_gateway,
+    model::GatewayRoutes,
+    status::{has_status, watch_status, with_status, with_visible_status},
 };
 use crate::routing::has_chain;
 

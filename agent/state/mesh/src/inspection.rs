@@ -91,8 +91,15 @@ impl Inspection<'_> {
 
     pub(crate) fn target_availability(&self, target: &Target) -> Availability {
         let is_loading = self.remote_problem(target) == Some(RemoteProblem::Loading);
-        if target.external || !target.peer.is_empty() || is_loading {
+        if target.external || is_loading {
             return Availability::Unknown;
+        }
+        if !target.peer.is_empty() {
+            return match self.catalogs().resolve_in_peer(&target.peer, &target.service).healthy {
+                _ if !self.viewer.is_none_or(Caller::may_read_imports) => Availability::Hidden,
+                0 => Availability::Unavailable { matching: 0, total: 0 },
+                _ => Availability::Healthy,
+            };
         }
         let datacenter = remote_datacenter(target, self.datacenter);
         self.availability(datacenter, &target.service, &target.subset)

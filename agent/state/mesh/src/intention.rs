@@ -5,6 +5,8 @@
 //! than `*`. A source with L7 permissions or a JWT requirement is denied at L4. Stored and
 //! queried names are both converted to lower case, so that no spelling bypasses a deny.
 //!
+//! INVARIANT: a peer's service matches only the sources of that peer.
+//!
 //! See Consul's "Service intentions", section "Precedence and match order".
 
 mod default_policy;
@@ -28,6 +30,7 @@ pub use lictor_api::names::ANY;
 use lictor_api::{
     names::fold,
     namespace::{Pattern, patterns_matching},
+    peer_name,
     types::intention::{Intention, ServiceIntentions, SourceIntention},
 };
 use lictor_core::state::{ConfigEntries, State};
@@ -164,7 +167,7 @@ pub fn describe(intention: &Intention) -> String {
     format!(
         "{}/{} => {}/{} ({id}Precedence: {}, {verdict})",
         intention.source_ns,
-        intention.source_name,
+        intention.source(),
         intention.destination_ns,
         intention.destination_name,
         intention.precedence,
@@ -222,7 +225,8 @@ fn sort_by_precedence<'a>(
 ) -> Vec<IntentionRef<'a>> {
     let mut rows: Vec<_> = rows.collect();
     rows.sort_by_key(|row| {
-        (Reverse(row.source.precedence), Pattern::parse(&row.source.name), &row.entry.name)
+        let (peer, source) = peer_name::split(&row.source.name);
+        (Reverse(row.source.shown_precedence()), peer, Pattern::parse(source), &row.entry.name)
     });
     rows
 }

@@ -10,16 +10,23 @@
 //! 6. `proxy-defaults`.
 
 use lictor_api::{
-    types::config_entry::{GLOBAL, ProxyDefaults, ServiceDefaults},
+    peer_name,
+    types::config_entry::{GLOBAL, ProxyDefaults, ServiceDefaults, UpstreamSettings},
     upstream::MeshGatewayMode,
 };
 use lictor_core::state::ConfigEntries;
+
+/// `service` includes its peer, in the form of [`peer_name::join`].
+pub(crate) fn is_override_for(entry: &UpstreamSettings, service: &str) -> bool {
+    let (peer, name) = peer_name::split(service);
+    entry.peer == peer && entry.name.eq_ignore_ascii_case(name)
+}
 
 /// Returns the mode that a caller's `service-defaults` entry sets for the upstream `service`.
 pub fn caller_mode(defaults: &ServiceDefaults, service: &str) -> Option<MeshGatewayMode> {
     let config = defaults.upstream_config.as_ref();
     let mut overrides = config.into_iter().flat_map(|config| &config.overrides);
-    let overridden = overrides.find(|entry| entry.name.eq_ignore_ascii_case(service));
+    let overridden = overrides.find(|entry| is_override_for(entry, service));
     let layers = overridden.into_iter().chain(config.and_then(|config| config.defaults.as_ref()));
     let mut layers = layers.map(|settings| &settings.mesh_gateway).chain([&defaults.mesh_gateway]);
     layers.find_map(|settings| MeshGatewayMode::parse(&settings.mode))

@@ -52,10 +52,9 @@ use lictor_api::{
 pub use lictor_core::state::holders::Revoked;
 use lictor_core::{
     acl::Caller,
-    state::{ConfigEntries, State, Topic, WatchSet},
+    state::{ConfigEntries, State, Topic, WatchSet, peering::Peerings},
 };
 
-pub(crate) use self::config::UpstreamHashes;
 use self::view::MeshView;
 pub use self::{
     cache::CompileCache,
@@ -67,11 +66,12 @@ pub use self::{
     endpoints::wan_address,
     gateway::{GatewayConfig, LinkedService},
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
-    policy::{Policy, Revocations, Rule},
+    policy::{PeerPolicy, Policy, Revocations, Rule},
     request_handling::RequestHandling,
     shared_list::{Encoding, Role, SharedList},
     transparent::{Redirection, TransparentListener},
 };
+pub(crate) use self::{config::UpstreamHashes, endpoints::address_of};
 pub use crate::normalization::request_normalization;
 use crate::{
     central,
@@ -128,6 +128,8 @@ pub struct ProxyUpstreams {
     pub remote_services: BTreeSet<RemoteKey>,
     /// Whether routes or limits are left out because the proxy does not support HTTP.
     pub omits_http_rules: bool,
+    /// Provides the roots for the endpoints of peers.
+    pub(crate) peerings: Peerings,
 }
 
 /// The proxy to compile a configuration for.
@@ -196,6 +198,8 @@ pub struct CompileOptions<'a> {
     /// Whether a gateway applies access policies. If not, it denies their routes.
     pub supports_access_policies: bool,
     pub supports_gateway_tls: bool,
+    /// Whether the proxy can verify the endpoints of peers.
+    pub supports_peering: bool,
     /// The directories from which a terminating gateway may read private keys.
     pub key_directories: &'a [String],
     /// The catalog node of a registered proxy. The node may supply the proxy's locality.
@@ -217,6 +221,7 @@ pub fn compile(
     options: CompileOptions<'_>,
 ) -> Option<(ProxyConfig, UpstreamPlan)> {
     topics.add(Topic::Roots);
+    topics.add(Topic::PeerRoots);
     topics.add(Topic::RevokedHolders);
     let ca = state.ca.as_deref()?;
     let service = subject.service();
@@ -289,8 +294,13 @@ impl UpstreamPlan {
             }
             _ => None,
         };
-        let mut upstreams =
-            ProxyUpstreams { declared, transparent, remote_services, omits_http_rules: false };
+        let mut upstreams = ProxyUpstreams {
+            declared,
+            transparent,
+            remote_services,
+            omits_http_rules: false,
+            peerings: state.peerings.clone(),
+        };
         upstreams.omits_http_rules =
             !supports_http && has_outbound_http_rules(&state.config_entries, &upstreams);
         Some(upstreams)
@@ -341,7 +351,8 @@ fn compile_inbound_rules(
     options: CompileOptions<'_>,
 ) -> (Policy, RequestHandling) {
     let (entries, service) = (&state.config_entries, subject.service());
-    let mut policy = Policy::compile(state, topics, service, options.admits_by_default());
+    let mut policy =
+        Policy::compile(state, topics, options.datacenter, service, options.admits_by_default());
     if !options.supports_namespace_wildcards {
         policy.expand_namespace_wildcards(state, topics);
     }

@@ -64,17 +64,6 @@ pub(crate) fn targets_in_failover_order<'a>(
     ids.filter_map(move |id| chain.targets.get(id))
 }
 
-/// Returns the reason why sidecars cannot reach a target in a peer.
-pub(crate) fn unsupported_peer(target: &Target) -> Option<String> {
-    let (name, peer) = (target_name(target), &target.peer);
-    target.datacenter.is_none().then(|| {
-        format!(
-            "the target {name:?} cannot be reached: it is in the peer {peer:?}, and no gateway \
-             connects to peers"
-        )
-    })
-}
-
 /// Returns the datacenter of a target, unless the target is in the datacenter `own` or in a peer.
 pub(crate) fn remote_datacenter<'a>(target: &'a Target, own: &str) -> Option<&'a str> {
     target.datacenter.as_deref().filter(|datacenter| is_other_datacenter(datacenter, own))

@@ -13,8 +13,17 @@ const MAX_LABEL_BYTES: usize = 63;
 ///
 /// TLS accepts only DNS names. A hash replaces the labels of any other service or subset.
 pub fn server_name(service: &str, subset: &str, datacenter: &str, trust_domain: &str) -> String {
-    let labels = leading_labels(service, subset).to_ascii_lowercase();
-    let suffix = suffix(datacenter, trust_domain);
+    join(&leading_labels(service, subset), &suffix(datacenter, trust_domain))
+}
+
+/// Returns the server name with which `peer` calls an exported service.
+pub(crate) fn peer_server_name(service: &str, peer: &str, trust_domain: &str) -> String {
+    let suffix = format!("default.{peer}.external.{trust_domain}").to_ascii_lowercase();
+    join(&leading_labels(service, ""), &suffix)
+}
+
+fn join(labels: &str, suffix: &str) -> String {
+    let labels = labels.to_ascii_lowercase();
     if labels.len() + 1 + suffix.len() <= MAX_NAME_BYTES && labels.split('.').all(is_label) {
         return format!("{labels}.{suffix}");
     }

@@ -1,5 +1,6 @@
 //! Translates a proxy's configuration into the `lictor.mesh.v1` stream that lictor's sidecar reads.
 
+mod called_peers;
 mod duration;
 mod inbound;
 mod outbound;
@@ -14,6 +15,7 @@ use prost::Message;
 
 pub use self::inbound::intentions;
 use self::{
+    called_peers::CalledPeers,
     inbound::{linked_service_message, proxy_message},
     sent_items::SentItems,
     upstream_changes::{SentUpstreams, Update},
@@ -58,6 +60,8 @@ pub struct DeltaEncoder {
     proxy: Option<u64>,
     intentions: Option<u64>,
     gateway: Option<u64>,
+    peer_roots: Option<u64>,
+    called_peers: CalledPeers,
     virtual_hosts: SentItems,
     linked_services: SentItems,
     /// The revoked pods, and all other revocations.
@@ -77,6 +81,8 @@ impl DeltaEncoder {
             proxy: None,
             intentions: None,
             gateway: None,
+            peer_roots: None,
+            called_peers: CalledPeers::default(),
             virtual_hosts: SentItems::default(),
             linked_services: SentItems::default(),
             revoked: Default::default(),
@@ -96,7 +102,8 @@ impl DeltaEncoder {
         let mut response = config.map(|config| self.diff_config(config)).unwrap_or_default();
         response.snapshot = !std::mem::replace(&mut self.has_started, true);
         let encoded = Vec::with_capacity(INITIAL_BUFFER_BYTES);
-        let mut update = Update { cache: &self.cache, response, encoded };
+        let mut update =
+            Update { cache: &self.cache, response, encoded, called_peers: &mut self.called_peers };
         self.declared.update(upstreams.declared, &mut update);
         let transparent = upstreams.transparent.map(Box::new);
         let [before, now] = TransparentListener::possibly_changed_routes(
@@ -108,6 +115,9 @@ impl DeltaEncoder {
         // because listeners from nearby points in time share more of their persistent maps.
         self.transparent = transparent;
         let Update { mut response, mut encoded, .. } = update;
+        let peers = self.called_peers.list_if_changed(&upstreams.peerings);
+        response.called_peers =
+            peers.and_then(|it| if_changed(&self.cache, &mut self.peer_roots, it));
         if encoded.is_empty() && response.encoded_len() == 0 {
             return None;
         }

@@ -18,6 +18,7 @@ use lictor_core::state::{
 
 use crate::{
     chain::{CompiledChain, Target},
+    peering::{PeerProblem, PeerService, find_import},
     remote::{RemoteKey, RemoteMesh, RemoteProblem, RemoteService},
     routing::{SubsetFilter, remote_datacenter, targets_in_failover_order},
 };
@@ -49,6 +50,7 @@ pub(crate) struct ResolvedTarget {
     /// Set if the target is reached through terminating gateways.
     pub(crate) external: Option<ExternalEndpoints>,
     pub(crate) problem: Option<RemoteProblem>,
+    pub(crate) peer_problem: Option<PeerProblem>,
     /// Whether `healthy` counts the last known instances of an unreachable datacenter.
     pub(crate) is_stale: bool,
 }
@@ -106,24 +108,36 @@ impl<'a> Catalogs<'a> {
         }
     }
 
-    /// Returns the primary target of a resolver node, followed by its failover targets. A target in
-    /// a peer has no healthy instances.
+    /// Returns the primary target of a resolver node, followed by its failover targets.
     pub(crate) fn resolve_targets(self, chain: &CompiledChain, node: &str) -> Vec<ResolvedTarget> {
         let resolve = |target: &Target| {
+            if !target.peer.is_empty() {
+                return self.resolve_in_peer(&target.peer, &target.service);
+            }
             let filter = SubsetFilter::compile(&target.subset).ok();
-            let filter = filter.filter(|_| target.peer.is_empty());
             let datacenter = remote_datacenter(target, self.datacenter);
             let resolved = self.resolve(datacenter, &target.service, |instance| {
                 filter.as_ref().is_some_and(|filter| filter.includes_healthy(instance))
             });
-            let (subset, peer) = (target.service_subset.clone(), target.peer.clone());
+            let subset = target.service_subset.clone();
             match filter {
-                Some(_) => ResolvedTarget { subset, peer, ..resolved },
+                Some(_) => ResolvedTarget { subset, ..resolved },
                 // A destination ignores the filter, but proxies reject the target.
-                None => ResolvedTarget { subset, peer, healthy: 0, external: None, ..resolved },
+                None => ResolvedTarget { subset, healthy: 0, external: None, ..resolved },
             }
         };
         targets_in_failover_order(chain, node).map(resolve).collect()
+    }
+
+    pub(crate) fn resolve_in_peer(self, peer: &str, service: &str) -> ResolvedTarget {
+        let import = find_import(&self.state.peerings, &PeerService::new(peer, service));
+        ResolvedTarget {
+            service: service.to_owned(),
+            peer: peer.to_owned(),
+            healthy: import.as_ref().map_or(0, |it| it.instances),
+            peer_problem: import.err(),
+            ..ResolvedTarget::default()
+        }
     }
 
     /// Returns the local target of a prepared query, followed by its failover targets.

@@ -34,7 +34,7 @@ use envoy_types::pb::{
     google::protobuf::UInt64Value,
 };
 use lictor_api::mesh::v1::Protocol;
-use lictor_mesh::proxy::{Application, InboundListener, ProxyConfig};
+use lictor_mesh::proxy::{Application, InboundListener, PeerPolicy, ProxyConfig};
 
 use self::{external_authorization::ConnectionChecks, revoked::RevokedCallers};
 use crate::{
@@ -61,6 +61,12 @@ pub(crate) fn translate(
 ) {
     group.add(tls::roots(tls::CALLER_ROOTS, settings.anchors.without(revoked.mailboxes())));
     let Some(inbound) = &config.inbound else { return };
+    if config.policy.peers.iter().any(PeerPolicy::may_allow) {
+        group.report_ignored(
+            "the service is exported, but Envoy rejects the callers from peers: use lictor's sidecar"
+                .to_owned(),
+        );
+    }
     let (application, http) = (&inbound.application, &config.request_handling.inbound_http);
     let protocol = http.as_ref().map_or(Protocol::Tcp, |http| http.protocol());
     let (address, timeout) = (application_address(application), application.connect_timeout);

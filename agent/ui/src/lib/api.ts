@@ -75,7 +75,13 @@ export const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes);
 
 /** Flags of a key that are larger than a number can be, as those of a lock, stay exact as text. */
 export function json<T>(answer: Pick<Answer, 'bytes'>): T {
-  return JSON.parse(text(answer.bytes).replace(/("Flags":\s*)(\d{16,})/g, '$1"$2"')) as T;
+  const document = text(answer.bytes).replace(/("Flags":\s*)(\d{16,})/g, '$1"$2"');
+  return JSON.parse(document, document.includes('"SourcePeer"') ? withSourcePeer : undefined) as T;
+}
+
+/** Names a peer's source as the endpoints accept it, so that it never stands for a local service. */
+function withSourcePeer(this: { SourcePeer?: string }, key: string, value: unknown): unknown {
+  return key === 'SourceName' && this.SourcePeer ? `peer:${this.SourcePeer}/${String(value)}` : value;
 }
 
 /** A path with names in it, which are escaped: path`/v1/kv/${key}`. */

@@ -33,7 +33,7 @@ fn policy_with_permissions(patterns: &[(&str, bool)], otherwise_allow: bool) -> 
 
 fn denial(policy: &Policy, holder: Option<HolderId>, path: &str) -> Option<Denied> {
     let (request, ()) = Request::get(path).body(()).unwrap().into_parts();
-    policy.decide_request("Web", holder, &request, &Default::default()).err()
+    policy.decide_request(Source::local("Web", holder), &request, &Default::default()).err()
 }
 
 #[test]
@@ -41,7 +41,10 @@ fn request_is_unmatched_only_if_its_intention_has_permissions() {
     let is_unmatched = |patterns: &[(&str, bool)], source: &str, path: &str| {
         let (request, ()) = Request::get(path).body(()).unwrap().into_parts();
         let policy = policy_with_permissions(patterns, true);
-        policy.decide_request(source, None, &request, &Default::default()).unwrap().is_unmatched
+        policy
+            .decide_request(Source::local(source, None), &request, &Default::default())
+            .unwrap()
+            .is_unmatched
     };
     assert!(is_unmatched(&[("/cart", true)], "web", "/other"));
     assert!(!is_unmatched(&[("/cart", true)], "web", "/cart"));
@@ -121,8 +124,8 @@ fn namespace_wildcard_can_have_permissions() {
     let policy = Policy::from(intentions);
     assert_eq!(denial(&policy, None, "/a"), None);
     assert_eq!(denial(&policy, None, "/b"), Some(Denied::NoPermission));
-    assert_eq!(policy.admit("web", None), Err(Denied::HttpOnly));
-    assert_eq!(policy.admit("web.prod", None), Ok(()));
+    assert_eq!(policy.admit(Source::local("web", None)), Err(Denied::HttpOnly));
+    assert_eq!(policy.admit(Source::local("web.prod", None)), Ok(()));
 }
 
 proptest! {
@@ -154,26 +157,29 @@ fn first_matching_permission_decides_and_is_named() {
 #[test]
 fn source_with_permissions_is_denied_for_tcp() {
     let policy = policy_with_permissions(&[(".*", true)], true);
-    assert_eq!(policy.admit("web", None), Err(Denied::HttpOnly));
-    assert_eq!(policy.admit("other", None), Ok(()));
+    assert_eq!(policy.admit(Source::local("web", None)), Err(Denied::HttpOnly));
+    assert_eq!(policy.admit(Source::local("other", None)), Ok(()));
 }
 
 #[test]
 fn requests_are_admitted_unless_none_can_be_allowed() {
     let admits = |allow, otherwise_allow| {
         let policy = policy_with_permissions(&[("/a", allow)], otherwise_allow);
-        policy.admit_requests("web", None).is_ok()
+        policy.admit_requests(Source::local("web", None)).is_ok()
     };
     assert!(admits(true, false) && admits(false, true));
     assert!(!admits(false, false));
-    assert_eq!(policy(false, &[]).admit_requests("web", None), Err(Denied::Intention));
+    assert_eq!(
+        policy(false, &[]).admit_requests(Source::local("web", None)),
+        Err(Denied::Intention)
+    );
 }
 
 #[test]
 fn invalid_permission_denies_the_source() {
     let policy = policy_with_permissions(&[("/a", true), ("(", false)], true);
     assert_eq!(denial(&policy, None, "/a"), Some(Denied::InvalidPermission));
-    assert_eq!(policy.admit_requests("web", None), Err(Denied::InvalidPermission));
+    assert_eq!(policy.admit_requests(Source::local("web", None)), Err(Denied::InvalidPermission));
 }
 
 #[test]
@@ -182,7 +188,10 @@ fn revoked_pod_may_not_send_requests() {
     revoked.apply(v1::Revocation { service: "web".into(), revoked: vec![7], reinstated: vec![] });
     let policy = policy_with_permissions(&[], true).with_revoked(Arc::new(revoked));
     assert_eq!(denial(&policy, Some(HolderId(7)), "/"), Some(Denied::PodGone));
-    assert_eq!(policy.admit_requests("web", Some(HolderId(7))), Err(Denied::PodGone));
+    assert_eq!(
+        policy.admit_requests(Source::local("web", Some(HolderId(7)))),
+        Err(Denied::PodGone)
+    );
     assert_eq!(denial(&policy, Some(HolderId(8)), "/"), None);
 }
 

@@ -4,7 +4,7 @@
 
 use std::io;
 
-use lictor_sidecar_base::outcome::{Class, Outcome};
+use lictor_sidecar_base::outcome::{Class, FailureCause, Outcome};
 use rustls::{AlertDescription, CertificateError, PeerIncompatible};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
@@ -41,7 +41,8 @@ pub fn failure(error: &io::Error) -> Outcome {
                 | PeerIncompatible::Tls12NotOffered
                 | PeerIncompatible::Tls12NotOfferedOrEnabled,
             ),
-        ) => Outcome::because(Class::HandshakeFailed, TLS_1_3_REQUIRED_MESSAGE),
+        ) => Outcome::because(Class::HandshakeFailed, TLS_1_3_REQUIRED_MESSAGE)
+            .with_cause(FailureCause::OldTlsVersion),
         _ => Outcome::because(Class::HandshakeFailed, error),
     }
 }

@@ -22,8 +22,9 @@ use super::{
     Alpn,
     chain_cache::Role,
     material::{Leaf, LeafSummary, Roots},
+    peerings::{PeeredCas, SharedPeeredCas},
     revocations::{Revocations, SharedRevocations},
-    verify::{ExactSpiffeIdVerifier, TrustDomainClientVerifier, verify_chain},
+    verify::{ExactSpiffeIdVerifier, Trust, TrustDomainClientVerifier, verify_chain},
 };
 
 /// Maximum number of cached client configurations. A full cache is cleared.
@@ -37,6 +38,7 @@ pub struct Certs {
     post_quantum: bool,
     parts: Mutex<LeafAndRoots>,
     revoked: SharedRevocations,
+    peered: SharedPeeredCas,
     current: watch::Sender<Option<Arc<Identity>>>,
 }
 
@@ -49,14 +51,16 @@ struct LeafAndRoots {
 /// A leaf certificate and trusted roots, with their rustls configurations.
 pub struct Identity {
     leaf: Leaf,
-    roots: Arc<Roots>,
-    pub(super) revoked: SharedRevocations,
+    pub(super) trust: Trust,
     server: Arc<ServerConfig>,
     /// The TLS server configurations that select an ALPN protocol, in the order of [`Alpn::ALL`].
     alpn_servers: [Arc<ServerConfig>; Alpn::ALL.len()],
-    /// Client configurations, cached by the expected server identity.
-    clients: Mutex<HashMap<SpiffeId, Arc<ClientConfig>>>,
+    /// Client configurations, cached by the first expected server identity.
+    clients: Mutex<HashMap<SpiffeId, CachedClient>>,
 }
+
+/// The other identities that a configuration accepts, and the configuration.
+type CachedClient = (Vec<SpiffeId>, Arc<ClientConfig>);
 
 impl Certs {
     pub fn new(post_quantum: bool) -> Self {
@@ -64,6 +68,7 @@ impl Certs {
             post_quantum,
             parts: Mutex::default(),
             revoked: <_>::default(),
+            peered: <_>::default(),
             current: watch::Sender::default(),
         }
     }
@@ -93,6 +98,13 @@ impl Certs {
         self.current.send_if_modified(|_| is_changed);
     }
 
+    /// Replaces the CAs that verify the clients or the servers of peered clusters. A change wakes
+    /// the open connections.
+    pub fn set_peered_cas(&self, role: Role, cas: &PeeredCas) {
+        let is_changed = self.peered.replace(role, cas);
+        self.current.send_if_modified(|_| is_changed);
+    }
+
     /// Sets the trusted roots only if none are set yet. Used for the roots that arrive with a new
     /// certificate, which must not replace roots from the configuration stream.
     pub fn set_first_roots(&self, roots: Arc<Roots>) {
@@ -109,24 +121,17 @@ impl Certs {
             if current.as_ref().is_some_and(|identity| identity.has_leaf_and_roots(leaf, roots)) {
                 return false;
             }
-            let identity = Identity::new(
-                leaf.clone(),
-                Arc::clone(roots),
-                self.revoked.clone(),
-                self.post_quantum,
-            );
-            *current = Some(Arc::new(identity));
+            let (revoked, peered) = (self.revoked.clone(), self.peered.clone());
+            let trust = Trust { roots: Arc::clone(roots), revoked, peered };
+            *current = Some(Arc::new(Identity::new(leaf.clone(), trust, self.post_quantum)));
             true
         });
     }
 }
 
 impl Identity {
-    fn new(leaf: Leaf, roots: Arc<Roots>, revoked: SharedRevocations, post_quantum: bool) -> Self {
-        let verifier = Arc::new(TrustDomainClientVerifier {
-            roots: Arc::clone(&roots),
-            revoked: revoked.clone(),
-        });
+    fn new(leaf: Leaf, trust: Trust, post_quantum: bool) -> Self {
+        let verifier = Arc::new(TrustDomainClientVerifier(trust.clone()));
         let mut server = ServerConfig::builder_with_provider(super::mesh_provider(post_quantum))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("the provider has suites for TLS 1.3")
@@ -143,18 +148,11 @@ impl Identity {
             server.alpn_protocols = vec![protocol.name().to_vec()];
             Arc::new(server)
         });
-        Self {
-            leaf,
-            roots,
-            revoked,
-            server: Arc::new(server),
-            alpn_servers,
-            clients: Mutex::default(),
-        }
+        Self { leaf, trust, server: Arc::new(server), alpn_servers, clients: Mutex::default() }
     }
 
     fn has_leaf_and_roots(&self, leaf: &Leaf, roots: &Arc<Roots>) -> bool {
-        self.leaf.is_same_instance(leaf) && Arc::ptr_eq(&self.roots, roots)
+        self.leaf.is_same_instance(leaf) && Arc::ptr_eq(&self.trust.roots, roots)
     }
 
     /// Returns whether this sidecar's own certificate is in the current trust domain, chains to
@@ -162,9 +160,10 @@ impl Identity {
     pub fn is_trusted(&self) -> bool {
         let Some((leaf, intermediates)) = self.leaf.chain().split_first() else { return false };
         // The certificate of a linked service may be valid only for the server role.
-        self.leaf().spiffe_id.trust_domain() == self.roots.trust_domain()
+        self.leaf().spiffe_id.trust_domain() == self.trust.roots.trust_domain()
             && !self.is_revoked()
-            && verify_chain(&self.roots, leaf, intermediates, UnixTime::now(), Role::Server).is_ok()
+            && verify_chain(&self.trust.roots, leaf, intermediates, UnixTime::now(), Role::Server)
+                .is_ok()
     }
 
     #[inline]
@@ -172,13 +171,13 @@ impl Identity {
         self.leaf
             .chain()
             .split_first()
-            .is_some_and(|(leaf, rest)| self.revoked.check(leaf, rest, Role::Server).is_err())
+            .is_some_and(|(leaf, rest)| self.trust.revoked.check(leaf, rest, Role::Server).is_err())
     }
 
     /// Returns the roots that peers are verified with.
     #[inline]
     pub fn roots(&self) -> &Arc<Roots> {
-        &self.roots
+        &self.trust.roots
     }
 
     #[inline]
@@ -197,25 +196,25 @@ impl Identity {
         Arc::clone(protocol.map_or(&self.server, |protocol| &self.alpn_servers[protocol as usize]))
     }
 
-    /// Returns the TLS configuration for connecting to the endpoint with the ID `expected`.
-    pub fn client(&self, expected: &SpiffeId) -> Arc<ClientConfig> {
+    /// Returns the TLS configuration for an endpoint with the ID `expected`, or with one of `others`.
+    pub fn client(&self, expected: &SpiffeId, others: &[SpiffeId]) -> Arc<ClientConfig> {
         let mut clients = self.clients.lock();
-        if let Some(client) = clients.get(expected) {
+        if let Some((_, client)) = clients.get(expected).filter(|(known, _)| known == others) {
             return Arc::clone(client);
         }
         if clients.len() >= MAX_CACHED_CLIENTS {
             clients.clear();
         }
-        let client = Arc::new(self.new_client(expected));
-        clients.insert(expected.clone(), Arc::clone(&client));
+        let client = Arc::new(self.new_client(expected, others));
+        clients.insert(expected.clone(), (others.to_vec(), Arc::clone(&client)));
         client
     }
 
-    fn new_client(&self, expected: &SpiffeId) -> ClientConfig {
+    fn new_client(&self, expected: &SpiffeId, others: &[SpiffeId]) -> ClientConfig {
         let verifier = Arc::new(ExactSpiffeIdVerifier {
-            roots: Arc::clone(&self.roots),
-            revoked: self.revoked.clone(),
+            trust: self.trust.clone(),
             expected: expected.clone(),
+            others: others.to_vec(),
         });
         let provider = Arc::clone(self.server.crypto_provider());
         let mut client = ClientConfig::builder_with_provider(provider)
@@ -232,7 +231,10 @@ impl Identity {
 
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Identity").field("leaf", &self.leaf).field("roots", &self.roots).finish()
+        f.debug_struct("Identity")
+            .field("leaf", &self.leaf)
+            .field("roots", &self.trust.roots)
+            .finish()
     }
 }
 

@@ -14,8 +14,9 @@ use super::{
     certs::Identity,
     chain_cache::{Chain, Role},
     material::Roots,
-    revocations::{SharedRevocations, ids},
-    verify::verify_chain,
+    revocations::ids,
+    spiffe::spiffe_id,
+    verify::{Trust, verify_chain},
 };
 
 /// A peer's certificate chain, and the roots that it was last checked against.
@@ -24,25 +25,38 @@ pub struct Peer {
     chain: Arc<Chain>,
     role: Role,
     since: UnixTime,
-    roots: Arc<Roots>,
-    revoked: SharedRevocations,
+    /// Has the roots of the CA that issued the chain.
+    trust: Trust,
+    /// Set if that CA belongs to a peered cluster.
+    location: Option<Arc<str>>,
 }
 
 impl Peer {
-    /// Returns the peer that has just presented `chain`, or `None` if the chain is empty.
+    /// Returns the peer that has just presented `chain`, or `None` if the chain is empty, or if its
+    /// cluster has lost this proxy's trust since the handshake.
     pub fn new(
         chain: Vec<CertificateDer<'static>>,
         role: Role,
         identity: &Identity,
     ) -> Option<Self> {
-        let roots = Arc::clone(identity.roots());
-        (!chain.is_empty()).then(|| Self {
-            chain: roots.verified_chains().share(role, chain),
-            role,
-            since: UnixTime::now(),
-            roots,
-            revoked: identity.revoked.clone(),
-        })
+        let (leaf, intermediates) = chain.split_first()?;
+        let (mut trust, mut location, since) = (identity.trust.clone(), None, UnixTime::now());
+        let id = spiffe_id(leaf).ok().filter(|id| id.trust_domain() != trust.roots.trust_domain());
+        if let Some(id) = id {
+            if let Some(ca) = trust.peered.get(role, id.trust_domain()) {
+                (trust.roots, location) = (ca.roots, Some(ca.location));
+            }
+            // The CAs may have changed since the handshake.
+            verify_chain(&trust.roots, leaf, intermediates, since, role).ok()?;
+        }
+        let chain = trust.roots.verified_chains().share(role, chain);
+        Some(Self { chain, role, since, trust, location })
+    }
+
+    /// Returns the label of the peered cluster that has issued the certificate, if any.
+    #[inline]
+    pub fn peered_cluster(&self) -> Option<&Arc<str>> {
+        self.location.as_ref()
     }
 
     /// Returns the pod or token that the certificate was issued for.
@@ -56,7 +70,8 @@ impl Peer {
     #[inline]
     pub fn is_valid(&mut self) -> bool {
         self.since = UnixTime::now();
-        self.has_valid_chain(&self.roots) && !self.is_revoked()
+        self.current_roots(&self.trust.roots).is_some_and(|it| self.has_valid_chain(&it))
+            && !self.is_revoked()
     }
 
     /// Returns whether the peer's certificate chain is no longer valid. Unlike [`Self::is_valid`],
@@ -100,15 +115,23 @@ impl Peer {
     /// chain is verified again only if a root was removed.
     #[inline]
     pub fn is_trusted_by(&mut self, roots: Arc<Roots>) -> bool {
-        let trusted = roots.contains_all_roots(&self.roots) || self.has_valid_chain(&roots);
-        self.roots = roots;
+        let Some(roots) = self.current_roots(&roots) else { return false };
+        let trusted = roots.contains_all_roots(&self.trust.roots) || self.has_valid_chain(&roots);
+        self.trust.roots = roots;
         trusted && !self.is_revoked()
     }
 
+    /// Returns the roots of the chain's CA, which are `local` unless it belongs to a peered cluster.
+    fn current_roots(&self, local: &Arc<Roots>) -> Option<Arc<Roots>> {
+        let Some(location) = &self.location else { return Some(Arc::clone(local)) };
+        let ca = self.trust.peered.get(self.role, self.trust.roots.trust_domain())?;
+        (ca.location == *location).then_some(ca.roots)
+    }
+
+    /// Revocations do not cross a peering.
     fn is_revoked(&self) -> bool {
-        self.chain
-            .split_first()
-            .is_some_and(|(leaf, rest)| self.revoked.check(leaf, rest, self.role).is_err())
+        let local = self.chain.split_first().filter(|_| self.location.is_none());
+        local.is_some_and(|(leaf, rest)| self.trust.revoked.check(leaf, rest, self.role).is_err())
     }
 
     fn has_valid_chain(&self, roots: &Roots) -> bool {

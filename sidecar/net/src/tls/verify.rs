@@ -2,8 +2,8 @@
 //! ID (SPIFFE X.509-SVID, sections 4 and 5.2).
 //!
 //! rustls-webpki verifies the chain, and host names are ignored. A client accepts only the ID that
-//! the servers list for the endpoint. A server accepts any service of its trust domain, and leaves
-//! authorization to the policy.
+//! the servers list for the endpoint. A server accepts any service of its trust domain or of a
+//! cluster to which it is exported, and leaves authorization to the policy.
 
 use std::{iter, sync::Arc, time::Duration};
 
@@ -19,6 +19,7 @@ use webpki::{EndEntityCert, KeyUsage};
 use super::{
     chain_cache::{ChainKey, Role},
     material::Roots,
+    peerings::SharedPeeredCas,
     revocations::SharedRevocations,
     spiffe::{VerifyError, spiffe_id, unreadable_certificate_error},
 };
@@ -56,20 +57,42 @@ fn not_after(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
     Some(UnixTime::since_unix_epoch(Duration::from_secs(end)))
 }
 
-/// Accepts only a server with the expected SPIFFE ID.
-#[derive(Debug)]
-pub(crate) struct ExactSpiffeIdVerifier {
-    pub(crate) roots: Arc<Roots>,
+/// The CAs and the revocations that verify a certificate.
+#[derive(Debug, Clone)]
+pub(super) struct Trust {
+    pub(super) roots: Arc<Roots>,
     pub(super) revoked: SharedRevocations,
-    pub(crate) expected: SpiffeId,
+    pub(super) peered: SharedPeeredCas,
 }
 
-/// Accepts every service of this trust domain. Rejects a client without a certificate.
-#[derive(Debug)]
-pub(crate) struct TrustDomainClientVerifier {
-    pub(crate) roots: Arc<Roots>,
-    pub(super) revoked: SharedRevocations,
+impl Trust {
+    /// Returns whether a peered cluster has issued the certificate.
+    fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+        role: Role,
+    ) -> Result<bool, VerifyError> {
+        if let Some(ca) = self.peered.select(role, leaf, &self.roots) {
+            return verify_chain(&ca.roots, leaf, intermediates, now, role).map(|()| true);
+        }
+        verify_chain(&self.roots, leaf, intermediates, now, role)?;
+        self.revoked.check(leaf, intermediates, role).map(|()| false)
+    }
 }
+
+/// Accepts only a server with an expected SPIFFE ID.
+#[derive(Debug)]
+pub(super) struct ExactSpiffeIdVerifier {
+    pub(super) trust: Trust,
+    pub(super) expected: SpiffeId,
+    pub(super) others: Vec<SpiffeId>,
+}
+
+/// Accepts every service of a trusted domain. Rejects a client without a certificate.
+#[derive(Debug)]
+pub(super) struct TrustDomainClientVerifier(pub(super) Trust);
 
 impl ServerCertVerifier for ExactSpiffeIdVerifier {
     fn verify_server_cert(
@@ -80,10 +103,9 @@ impl ServerCertVerifier for ExactSpiffeIdVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        verify_chain(&self.roots, end_entity, intermediates, now, Role::Server)?;
-        self.revoked.check(end_entity, intermediates, Role::Server)?;
+        self.trust.verify(end_entity, intermediates, now, Role::Server)?;
         let actual = spiffe_id(end_entity)?;
-        if actual != self.expected {
+        if actual != self.expected && !self.others.contains(&actual) {
             let (actual, expected) = (Box::new(actual), Box::new(self.expected.clone()));
             return Err(VerifyError::OtherService { actual, expected }.into());
         }
@@ -104,11 +126,10 @@ impl ClientCertVerifier for TrustDomainClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        verify_chain(&self.roots, end_entity, intermediates, now, Role::Client)?;
-        self.revoked.check(end_entity, intermediates, Role::Client)?;
+        let is_peered = self.0.verify(end_entity, intermediates, now, Role::Client)?;
         let actual = spiffe_id(end_entity)?;
-        let expected = self.roots.trust_domain();
-        if actual.trust_domain() != expected || actual.service_name().is_none() {
+        let expected = self.0.roots.trust_domain();
+        if !is_peered && actual.trust_domain() != expected || actual.service_name().is_none() {
             let (actual, expected) = (Box::new(actual), expected.to_owned());
             return Err(VerifyError::OtherTrustDomain { actual, expected }.into());
         }

@@ -62,7 +62,8 @@ pub(crate) struct Attempt {
 /// plaintext never share an instance or its pools. Neither do two datacenters, or two server names
 /// at one gateway.
 pub(super) type InstanceKey<'a> =
-    (&'a str, u16, &'a Option<SpiffeId>, &'a Option<Arc<PodEndpoint>>, Option<[&'a str; 2]>);
+    (&'a str, u16, &'a Option<SpiffeId>, &'a Option<Arc<PodEndpoint>>, Option<HopKey<'a>>);
+type HopKey<'a> = (&'a str, &'a str, &'a [SpiffeId]);
 
 pub(super) fn endpoint_key(endpoint: &Endpoint) -> InstanceKey<'_> {
     (
@@ -74,8 +75,8 @@ pub(super) fn endpoint_key(endpoint: &Endpoint) -> InstanceKey<'_> {
     )
 }
 
-fn gateway_key(hop: &GatewayHop) -> [&str; 2] {
-    [&hop.name, &hop.server_name]
+fn gateway_key(hop: &GatewayHop) -> HopKey<'_> {
+    (&hop.name, &hop.server_name, &hop.other_ids)
 }
 
 pub(super) fn is_listed(instance: &Arc<Instance>, list: &[Arc<Instance>]) -> bool {
@@ -115,7 +116,7 @@ impl Instance {
     }
 
     pub(crate) fn gateway_name(&self) -> Option<&str> {
-        self.gateway.as_ref().map(|gateway| gateway.name.as_str())
+        self.gateway.as_ref().and_then(|gateway| gateway.gateway_name())
     }
 
     /// Returns the time after which a connection attempt is late. It grows with the distance.

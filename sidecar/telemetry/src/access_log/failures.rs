@@ -159,6 +159,13 @@ impl Failures {
         });
     }
 
+    /// Returns whether an inbound call has failed with `cause` within `period`.
+    pub fn has_recent_inbound(&self, cause: FailureCause, period: Duration) -> bool {
+        let oldest = unix_now().saturating_sub(period.as_secs());
+        let is_recent = |it: &Failure| it.side == Side::Inbound && it.unix_seconds >= oldest;
+        self.last.borrow().iter().any(|it| it.cause == cause && is_recent(it))
+    }
+
     /// Removes the inbound failures of `service`.
     pub fn forget_inbound(&self, service: &str) {
         self.last.send_if_modified(|last| {

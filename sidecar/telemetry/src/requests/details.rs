@@ -68,7 +68,7 @@ impl RequestDetails {
     }
 
     pub(super) fn gateway_name(&self) -> Option<&str> {
-        self.gateway.as_ref().map(|gateway| gateway.name.as_str())
+        self.gateway.as_ref().and_then(|gateway| gateway.gateway_name())
     }
 
     pub(super) fn route_name(&self) -> &str {

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{
     IntentionAction, InvalidEntry, ServiceIntentions, SourceIntention, WrittenForm,
     common::{SAMENESS_GROUP, StringMap},
-    kinds::Type::{Dropped, List, OneOf, Refused, Upper},
+    kinds::Type::{Dropped, List, OneOf, Upper},
     rules,
     schema::{Schema, is_identical},
 };
@@ -140,9 +140,7 @@ entries! {
 records! {
     pub(super) struct SourceRequest {
         "Name" always => name: String,
-        // This field is rejected. Ignoring it would apply the intention to a local service with the
-        // same name as the peer's service.
-        "Peer" = Refused("an intention's source cannot be in a peer: mesh calls do not cross peerings"),
+        "Peer" => peer: String,
         "SamenessGroup" = SAMENESS_GROUP,
         "Action" => action: Option<IntentionAction> =
             OneOf(&["allow", "deny"], "{at} must be set to 'allow' or 'deny'"),
@@ -180,7 +178,8 @@ impl SourceRequest {
         let precedence = u32::deserialize(Value::from(self.precedence))
             .map_err(|error| InvalidEntry::Document(error.to_string()))?;
         Ok(SourceIntention {
-            name: self.name,
+            name: crate::peer_name::join(&self.peer, &self.name).into_owned(),
+            peer: String::new(),
             action: self.action,
             permissions: self.permissions.into_iter().map(IntentionPermission::from).collect(),
             precedence,

@@ -2,10 +2,10 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, mem};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{IntentionPermission, JwtRequirement};
-use crate::types::is_default;
+use crate::{namespace::Pattern, peer_name, types::is_default};
 
 /// The decision for a matching connection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,8 +32,13 @@ impl IntentionAction {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SourceIntention {
-    /// Service name, `*.NAMESPACE` or `*`, in lower case once it is stored.
+    /// Service name, `*.NAMESPACE` or `*`, in lower case once it is stored. A source in a peer has
+    /// the form of [`peer_name::join`].
     pub name: String,
+    /// Set only by [`ServiceIntentions::to_written_form`]. Reading an entry moves it into `name`, so
+    /// that no reader takes a peer's service for a local one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub peer: String,
     /// Whether to allow or deny connections. `None` if the source has L7 `permissions` instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub action: Option<IntentionAction>,
@@ -98,6 +103,18 @@ impl SourceIntention {
         if self.written.source.is_empty() { &self.name } else { &self.written.source }
     }
 
+    /// Returns the precedence for responses. The stored one ignores the wildcard of a peer, because
+    /// servers of all versions must compute the same value.
+    pub fn shown_precedence(&self) -> u32 {
+        let (peer, pattern) = peer_name::split(&self.name);
+        match self.precedence {
+            9 | 6 if !peer.is_empty() && Pattern::parse(pattern).is_wildcard() => {
+                self.precedence - 1
+            }
+            stored => stored,
+        }
+    }
+
     /// Returns the key by which responses sort the sources of an entry.
     pub fn response_order(&self) -> (Reverse<u32>, u32) {
         (Reverse(self.precedence), self.written.position)
@@ -111,6 +128,7 @@ pub struct ServiceIntentions {
     /// The destination: a service name, `*.NAMESPACE` or `*`, in lower case once it is stored.
     pub name: String,
     /// Sources, highest precedence first.
+    #[serde(deserialize_with = "read_sources")]
     pub sources: Vec<SourceIntention>,
     /// The JWT that every allowed request from the sources must carry.
     #[serde(rename = "JWT", skip_serializing_if = "Option::is_none")]
@@ -122,6 +140,14 @@ pub struct ServiceIntentions {
     pub create_index: u64,
     /// Raft index of the last change.
     pub modify_index: u64,
+}
+
+fn read_sources<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<SourceIntention>, D::Error> {
+    let mut sources = Vec::<SourceIntention>::deserialize(input)?;
+    for source in sources.iter_mut().filter(|it| !it.peer.is_empty()) {
+        source.name = peer_name::join(&mem::take(&mut source.peer), &source.name).into_owned();
+    }
+    Ok(sources)
 }
 
 impl ServiceIntentions {
@@ -148,7 +174,13 @@ impl ServiceIntentions {
             if !written.source.is_empty() {
                 source.name = written.source;
             }
+            source.precedence = source.shown_precedence();
+            let (peer, name) = peer_name::split(&source.name);
+            if !peer.is_empty() {
+                (source.peer, source.name) = (peer.to_owned(), name.to_owned());
+            }
         }
+        entry.sources.sort_by_key(|source| Reverse(source.precedence));
         entry
     }
 

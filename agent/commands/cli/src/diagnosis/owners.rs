@@ -75,6 +75,7 @@ impl NameOwners {
     /// Any other text is unchanged.
     pub fn resolve(&self, text: &str) -> String {
         match split_explicit_namespace(text) {
+            _ if !lictor_api::peer_name::split(text).0.is_empty() => text.to_owned(),
             None => text.to_owned(),
             Some((ANY, ANY | DEFAULT)) => ANY.to_owned(),
             Some((ANY, space)) => namespace::wildcard(space),

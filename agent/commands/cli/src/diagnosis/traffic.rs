@@ -1,11 +1,12 @@
 //! Reads live traffic for `lictor explain` and `lictor doctor`, and describes it in words.
 
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 
 use http::StatusCode;
 use lictor_api::{
     client::Client,
     failure::Class,
+    peer_name,
     traffic::{ABANDONED_REASON, MAX_ROUND_REUSE, NO_RESPONSE_REASON},
     types::{
         proxy_problem::{ProxyProblem, ProxyProblemCode},
@@ -124,9 +125,18 @@ pub fn describe_path(row: &TrafficRow) -> String {
     format!("from {source} to {}{way}", with_datacenter(&target, &row.destination_datacenter))
 }
 
-/// Appends the datacenter of a remote service to its name.
+/// Appends the datacenter or the peer of a remote service to its name.
 fn with_datacenter(name: &str, datacenter: &str) -> String {
-    if datacenter.is_empty() { name.to_owned() } else { format!("{name} in {datacenter}") }
+    match peer_name::of_location(datacenter) {
+        Some(peer) => format!("{name} in peer {peer}"),
+        None if datacenter.is_empty() => name.to_owned(),
+        None => format!("{name} in {datacenter}"),
+    }
+}
+
+/// Returns the name by which `lictor explain` knows one end of a row.
+pub fn explained_name<'a>(service: &'a str, datacenter: &str) -> Cow<'a, str> {
+    peer_name::join(peer_name::of_location(datacenter).unwrap_or_default(), service)
 }
 
 /// Describes the errors of the last minute, and the calls among them that had one reason.

@@ -83,7 +83,13 @@ Examples:
 impl CreateCommand {
     fn intentions(&self) -> anyhow::Result<Vec<Intention>> {
         if self.file {
-            return self.arguments.iter().map(|path| read(Path::new(path))).collect();
+            // The query of the exact endpoint must name the peer too.
+            let join = |it: Intention| Intention {
+                source_name: it.source().into_owned(),
+                source_peer: String::new(),
+                ..it
+            };
+            return self.arguments.iter().map(|path| read(Path::new(path)).map(join)).collect();
         }
         let [source, destination] = &self.arguments[..] else {
             anyhow::bail!(

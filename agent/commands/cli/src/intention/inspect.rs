@@ -70,7 +70,7 @@ Examples:
         let intention: Intention = response.json()?;
         let action = intention.action.map_or("", |action| action.as_str());
         let mut rows = vec![
-            output::table_row(["Source:", &intention.source_name]),
+            output::table_row(["Source:", &intention.source()]),
             output::table_row(["Destination:", &intention.destination_name]),
             output::table_row(["Action:", action]),
             output::table_row(["Precedence:", &intention.precedence.to_string()]),
@@ -137,7 +137,7 @@ Examples:
         rows.extend(intentions.iter().map(|intention| {
             output::table_row([
                 &intention.id,
-                &intention.source_name,
+                &intention.source(),
                 intention.action.map_or("", |action| action.as_str()),
                 &intention.destination_name,
                 &intention.precedence.to_string(),
@@ -149,7 +149,7 @@ Examples:
 }
 
 fn involves_namespace(intention: &Intention, namespace: &str, owners: &NameOwners) -> bool {
-    [&intention.source_name, &intention.destination_name].into_iter().any(|name| {
+    [&*intention.source(), &intention.destination_name].into_iter().any(|name| {
         Pattern::Namespace(namespace).matches(name)
             || owners.owner(name).is_some_and(|owner| owner.eq_ignore_ascii_case(namespace))
     })

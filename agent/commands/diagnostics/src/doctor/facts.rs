@@ -11,7 +11,7 @@ use lictor_api::{
         connect::CaRootList,
         gateway::GatewayReport,
         operator::{OperatorHealth, ServerHealth},
-        peering::Peering,
+        peering::{CallProblem, Peering},
         rebuild::RebuildStatus,
         security::SecurityReport,
         traffic::{EmptyTarget, TrafficSummary},
@@ -66,6 +66,7 @@ pub(super) struct DoctorFacts {
     pub(super) rebuild: Evidence<RebuildStatus>,
     pub(super) security: Evidence<SecurityReport>,
     pub(super) peerings: Evidence<Vec<Peering>>,
+    pub(super) peer_calls: Evidence<Vec<CallProblem>>,
     pub(super) federation: Federation,
     /// Lists the gateways and services that the checks omit.
     pub(super) elsewhere: Option<Finding>,

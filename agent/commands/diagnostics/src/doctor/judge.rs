@@ -171,6 +171,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     // The summary quotes the first warning, which should be about this datacenter.
     findings.extend(other_datacenters);
     findings.extend(super::peering::findings(&facts.peerings, facts.servers.is_ok()));
+    findings.extend(super::peering::call_findings(&facts.peer_calls));
     findings.extend(facts.elsewhere.clone());
     findings
 }

@@ -1,11 +1,17 @@
 //! The checks of `lictor doctor` for cluster peerings.
 
-use lictor_api::types::peering::{Peering, PeeringProblemCode, PeeringState};
+use lictor_api::types::peering::{
+    CALL_PROBLEMS_PATH, CallProblem, Peering, PeeringProblemCode, PeeringState,
+};
 
-use crate::diagnosis::{FetchError, Finding, Verdict, reported_line, traffic::Evidence};
+use crate::diagnosis::{
+    FetchError, Finding, Verdict, reported_line,
+    traffic::{Evidence, visible},
+};
 
 const SUBJECT: &str = "peering";
 const MAX_LISTED_PEERINGS: usize = 10;
+const MAX_LISTED_CALL_PROBLEMS: usize = 10;
 
 /// Without `is_operator`, the finding about the servers already names the missing permission.
 pub(super) fn findings(peerings: &Evidence<Vec<Peering>>, is_operator: bool) -> Vec<Finding> {
@@ -31,6 +37,19 @@ pub(super) fn findings(peerings: &Evidence<Vec<Peering>>, is_operator: bool) -> 
         findings.push(Finding::ok(SUBJECT, text));
     }
     findings
+}
+
+/// A failed request gets no finding, because [`findings`] reports the same cause.
+pub(super) fn call_findings(problems: &Evidence<Vec<CallProblem>>) -> Vec<Finding> {
+    let problems = visible(problems).map(Vec::as_slice).unwrap_or_default();
+    let warning = |text: String, mend: String| Finding::new(Verdict::Warning, SUBJECT, text, mend);
+    let (listed, more) = problems.split_at(problems.len().min(MAX_LISTED_CALL_PROBLEMS));
+    let findings = listed.iter().map(|it| warning(reported_line(&it.problem), it.fix.clone()));
+    let more = (!more.is_empty()).then(|| {
+        let text = format!("{} more upstreams, resolvers or exports have a problem", more.len());
+        warning(text, format!("GET {CALL_PROBLEMS_PATH} lists them"))
+    });
+    findings.chain(more).collect()
 }
 
 fn problem(peering: &Peering) -> Option<Finding> {

@@ -2,15 +2,19 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use lictor_api::types::traffic::{
-    EmptyTarget, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary, is_unidentified_caller,
+use lictor_api::{
+    peer_name,
+    types::traffic::{
+        EmptyTarget, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary,
+        is_unidentified_caller,
+    },
 };
 
 use crate::diagnosis::{
     FetchError, Finding, Verdict, one_line, shell_quote,
     traffic::{
         Evidence, TRAFFIC, describe_errors, describe_idle_failure, describe_path, describe_route,
-        describe_subset, dialed_service, unchecked_finding, visible,
+        describe_subset, dialed_service, explained_name, unchecked_finding, visible,
     },
 };
 
@@ -64,9 +68,10 @@ fn empty_target_finding(target: &EmptyTarget, rows: &[TrafficRow]) -> Finding {
     let EmptyTarget { upstream, service, subset, percent, service_instances, .. } = target;
     let name = describe_subset(service, subset);
     let route = describe_route(&target.route);
-    let name = match target.datacenter.as_str() {
-        "" => name,
-        datacenter => format!("{name} in datacenter {datacenter}"),
+    let name = match (target.datacenter.as_str(), peer_name::of_location(&target.datacenter)) {
+        ("", _) => name,
+        (_, Some(peer)) => format!("{name} in peer {peer}"),
+        (datacenter, None) => format!("{name} in datacenter {datacenter}"),
     };
     let share = format!("{route} of {upstream} sends {percent} % to {name}");
     if !subset.is_empty() && target.matching_instances == 0 && *service_instances > 0 {
@@ -161,18 +166,21 @@ fn next_step(row: &TrafficRow) -> String {
             .to_owned();
     }
     // Only the caller's datacenter knows its sidecars and upstreams.
+    let locations = [&row.source_datacenter, &row.destination_datacenter];
     let flag = match row.source_datacenter.as_str() {
+        _ if locations.iter().any(|it| peer_name::of_location(it).is_some()) => String::new(),
         "" if is_dialed_remotely(row) => {
             format!("-upstream-datacenter {} ", shell_quote(&row.destination_datacenter))
         }
         "" => String::new(),
         datacenter => format!("-datacenter {} ", shell_quote(datacenter)),
     };
+    let location = if is_dialed_remotely(row) { row.destination_datacenter.as_str() } else { "" };
     format!(
         "run lictor top {}, and lictor explain {flag}{} {}",
         shell_quote(&row.destination),
-        shell_quote(&row.source),
-        shell_quote(dialed_service(row))
+        shell_quote(&explained_name(&row.source, &row.source_datacenter)),
+        shell_quote(&explained_name(dialed_service(row), location))
     )
 }
 

@@ -122,7 +122,9 @@ impl NamespaceWildcards {
 /// because it writes them in advance, so that a namespace stays denied after its conversion.
 fn checked_namespaces(intention: &Intention) -> BTreeSet<&str> {
     let is_exempt = is_from_operator(intention) && intention.action == Some(IntentionAction::Deny);
-    let source = Pattern::parse(&intention.source_name).namespace().filter(|_| !is_exempt);
+    let source = Pattern::parse(&intention.source_name)
+        .namespace()
+        .filter(|_| !is_exempt && intention.source_peer.is_empty());
     source.into_iter().chain(Pattern::parse(&intention.destination_name).namespace()).collect()
 }
 

@@ -10,6 +10,7 @@ use lictor_api::{
 
 use super::{
     facts::ExplainFacts,
+    peers,
     pods::pod_proxies,
     remote::{in_datacenter, missing_decision_finding},
     routing::{all_splits, failure_verdict, target_name},
@@ -36,6 +37,7 @@ pub(super) fn authorization_findings(facts: &ExplainFacts) -> Vec<Finding> {
                 let finding = decision_finding(facts, service, decision, on_denial);
                 Some(in_datacenter(finding, &target.datacenter))
             }
+            None if !target.peer.is_empty() => peers::intention_finding(facts, target),
             None if !target.datacenter.is_empty() => missing_decision_finding(facts, split, target),
             // A denied connection says nothing about the requests to an HTTP service.
             None if is_own && (!split.is_http || facts.is_connection_allowed() == Ok(true)) => {
@@ -65,7 +67,7 @@ fn standby_findings(facts: &ExplainFacts, split: &ExplainedSplit) -> Vec<Finding
     let is_active = |target: &ExplainedTarget| {
         split.active().is_some_and(|active| {
             active.service.eq_ignore_ascii_case(&target.service)
-                && active.datacenter == target.datacenter
+                && active.location() == target.location()
         })
     };
     let standby = split.targets.iter().filter(|it| it.peer.is_empty() && !is_active(it));
@@ -122,7 +124,7 @@ fn connection_finding(facts: &ExplainFacts) -> Finding {
     };
     // The narrowest destination decides, and then the narrowest source.
     let all = lists.values().flatten();
-    let matching = all.filter(|it| Pattern::parse(&it.source_name).matches(&facts.source.name));
+    let matching = all.filter(|it| Pattern::parse(&it.source()).matches(&facts.source.name));
     let deciding = matching
         .min_by_key(|&it| (Pattern::parse(&it.destination_name), Pattern::parse(&it.source_name)));
     if let Some(intention) = deciding {
@@ -207,7 +209,9 @@ fn denial_advice(facts: &ExplainFacts, service: &str, decision: &IntentionDecisi
         {
             create("-replace ")
         }
-        None if pod_proxies(&facts.destination).next().is_some() => {
+        None if pod_proxies(&facts.destination).next().is_some()
+            && peers::source_finding(facts).is_none() =>
+        {
             facts.owners.resource_advice(source, service).unwrap_or_else(|| create(""))
         }
         _ => create(""),
@@ -217,7 +221,10 @@ fn denial_advice(facts: &ExplainFacts, service: &str, decision: &IntentionDecisi
 /// Describes an intention with its scope, precedence and origin.
 fn describe_intention(intention: &DecidingIntention) -> String {
     let DecidingIntention { source_name, destination_name, precedence, .. } = intention;
-    let scope = match (Pattern::parse(source_name), Pattern::parse(destination_name)) {
+    let scope = match (
+        Pattern::parse(lictor_api::peer_name::split(source_name).1),
+        Pattern::parse(destination_name),
+    ) {
         (Pattern::Service(_), Pattern::Service(_)) => "exact match",
         (Pattern::Namespace(_), Pattern::Service(_)) => "source namespace",
         (Pattern::Any, Pattern::Service(_)) => "any source",

@@ -175,13 +175,11 @@ fn registered_upstream_finding(
     let broken = |reason: &str, mend: &str| {
         Finding::new(Verdict::Broken, "upstream", format!("{at} cannot be used: {reason}"), mend)
     };
-    if !upstream.destination_peer.is_empty() {
-        return broken(
-            "mesh calls do not cross peerings",
-            "remove the upstream's destination_peer",
-        );
-    }
     let is_remote = is_other_datacenter(&upstream.datacenter, &proxy.node.datacenter);
+    if !upstream.destination_peer.is_empty() && (is_remote || facts.upstream.query.is_some()) {
+        let mend = "remove the upstream's destination_peer, or name only a service";
+        return broken("a peer has no datacenters or prepared queries", mend);
+    }
     if is_remote && facts.upstream.query.is_some() {
         let mend = "remove the upstream's datacenter, and set Failover in the query";
         return broken("a prepared query runs in the sidecar's own datacenter", mend);

@@ -15,7 +15,7 @@ use crate::diagnosis::{
     Finding, Verdict, format_duration, one_line,
     probe::{Certificate, PortState, SidecarProbe},
     root_expiry,
-    traffic::dialed_service,
+    traffic::{dialed_service, explained_name},
 };
 
 /// Age in seconds up to which a sidecar's connection failure causes a warning.
@@ -149,7 +149,8 @@ pub(super) fn connection_failure_findings(facts: &ExplainFacts) -> Vec<Finding> 
         for failure in failures.iter().filter(|it| is_call_to_destination(it, facts)) {
             if failure.is_inbound() {
                 // A caller that fails the handshake has no identity.
-                let is_own = failure.identity.is_empty() || failure.is_from(&facts.source.name);
+                let is_own = failure.identity.is_empty()
+                    || facts.is_failure_from(failure, &facts.source.name);
                 findings.extend(is_own.then(|| failure_finding(failure, facts.now)));
             } else if is_confirmed_by_source(failure, facts) {
                 findings.push(failure_finding(failure, facts.now));
@@ -204,13 +205,14 @@ fn unconfirmed_failure_finding(address: &str, facts: &ExplainFacts) -> Finding {
 /// covers older sidecars and agents, and upstreams that cannot be used.
 fn uncounted_failure(facts: &ExplainFacts) -> Option<&ConnectionFailure> {
     if facts.traffic_rows().iter().any(|row| {
-        facts.is_source(&row.source)
+        facts.is_source(&explained_name(&row.source, &row.source_datacenter))
             && (facts.is_destination(dialed_service(row)) || facts.is_destination(&row.destination))
     }) {
         return None;
     }
     let failures = facts.reported.iter().filter(|it| is_call_to_destination(it, facts));
-    let own = failures.filter(|it| !it.is_inbound() || it.is_from(&facts.source.name));
+    let own =
+        failures.filter(|it| !it.is_inbound() || facts.is_failure_from(it, &facts.source.name));
     own.max_by_key(|it| (it.timestamp_seconds, it.is_inbound()))
 }
 

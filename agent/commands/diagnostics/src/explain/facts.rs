@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use lictor_api::{
+    SpiffeId,
     names::join_host_port,
+    peer_name,
     types::{
         catalog::{ServiceKind, Upstream},
         config_entry::unapplied::UnappliedEntry,
@@ -156,10 +158,14 @@ impl ExplainFacts {
 
     /// Returns the registered upstream that `routing` describes, and its sidecar.
     pub(super) fn registered_upstream(&self) -> Option<(&CheckServiceNode, &Upstream)> {
-        let UpstreamChoice { datacenter, query } = &self.upstream;
+        let UpstreamChoice { datacenter, peer, query } = &self.upstream;
         self.upstreams().find(|(proxy, upstream)| match query {
             Some(name) => {
                 is_query(upstream) && upstream.destination_name.eq_ignore_ascii_case(name)
+            }
+            None if !peer.is_empty() => {
+                upstream.destination_peer == *peer
+                    && self.is_destination(&upstream.destination_name)
             }
             None => {
                 let named = other_datacenter(&upstream.datacenter, proxy);
@@ -174,6 +180,22 @@ impl ExplainFacts {
     pub(super) fn upstream_datacenters(&self) -> impl Iterator<Item = &str> {
         let upstreams = self.upstreams().filter(|(_, upstream)| self.names_destination(upstream));
         upstreams.map(|(proxy, upstream)| other_datacenter(&upstream.datacenter, proxy))
+    }
+
+    /// Returns the peer of each registered upstream with the destination's name.
+    pub(super) fn upstream_peers(&self) -> impl Iterator<Item = &str> {
+        let upstreams =
+            self.upstreams().filter(|(_, it)| self.is_destination(&it.destination_name));
+        upstreams.map(|(_, it)| it.destination_peer.as_str()).filter(|peer| !peer.is_empty())
+    }
+
+    /// Returns whether the caller of an inbound failure is `source`, which may be in a peer.
+    pub(super) fn is_failure_from(&self, failure: &ConnectionFailure, source: &str) -> bool {
+        let (peer, service) = peer_name::split(source);
+        let domains = self.roots.as_ref().ok().zip(failure.identity.parse::<SpiffeId>().ok());
+        let is_local = domains
+            .is_none_or(|(own, id)| own.trust_domain.eq_ignore_ascii_case(id.trust_domain()));
+        failure.is_from(service) && is_local == peer.is_empty()
     }
 
     /// Returns the names of the prepared queries in the source's registered upstreams.
@@ -207,6 +229,7 @@ impl ExplainFacts {
 
     fn names_destination(&self, upstream: &Upstream) -> bool {
         !is_query(upstream)
+            && upstream.destination_peer.is_empty()
             && self.is_destination(&self.resolve_upstream(&upstream.destination_name))
     }
 }
@@ -216,6 +239,8 @@ impl ExplainFacts {
 pub(super) struct UpstreamChoice {
     /// May be empty for the source's own datacenter.
     pub(super) datacenter: String,
+    /// Empty for a service of this cluster.
+    pub(super) peer: String,
     /// The name or ID of a prepared query.
     pub(super) query: Option<String>,
 }
@@ -223,13 +248,14 @@ pub(super) struct UpstreamChoice {
 impl UpstreamChoice {
     /// Returns whether the upstream names only a service.
     pub(super) fn is_plain(&self) -> bool {
-        self.datacenter.is_empty() && self.query.is_none()
+        self.datacenter.is_empty() && self.peer.is_empty() && self.query.is_none()
     }
 
     /// Returns a phrase such as `db in datacenter dc2`.
     pub(super) fn describe(&self, destination: &str) -> String {
         match (&self.query, self.datacenter.as_str()) {
             (Some(query), _) => format!("the prepared query {query}"),
+            _ if !self.peer.is_empty() => format!("{destination} in peer {}", self.peer),
             (None, "") => destination.to_owned(),
             (None, datacenter) => format!("{destination} in datacenter {datacenter}"),
         }

@@ -18,7 +18,7 @@ pub(super) fn of_split<'a>(
             && it
                 .peer_datacenter
                 .as_ref()
-                .is_none_or(|dc| dc.eq_ignore_ascii_case(&active.datacenter))
+                .is_none_or(|dc| dc.eq_ignore_ascii_case(&active.location()))
     })
 }
 

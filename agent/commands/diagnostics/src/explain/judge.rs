@@ -13,7 +13,7 @@ use super::{
     authorization, catalog, connection, envoy,
     facts::ExplainFacts,
     gateway::{self, LISTENER},
-    hops, naming, pods, proxies,
+    hops, naming, peers, pods, proxies,
     rebuild::rebuild_finding,
     remote,
     replication::replication_finding,
@@ -74,6 +74,8 @@ pub(super) fn evaluate_facts(facts: &ExplainFacts) -> Vec<Finding> {
         if gateway::misses_destination(facts) {
             return findings;
         }
+    } else if let Some(source) = peers::source_finding(facts) {
+        findings.push(source);
     } else {
         findings.push(catalog::source_service_finding(facts));
         findings.extend(catalog::source_sidecar_finding(facts));

@@ -10,6 +10,7 @@ use lictor_api::types::{
 use super::{
     catalog::{describe_instances, sidecar_health_finding},
     facts::{CatalogEntries, ExplainFacts, MAX_REMOTE_CALLS},
+    peers,
     routing::{all_splits, failure_verdict, is_explained_datacenter, target_name},
     rows::is_source_row,
 };
@@ -69,6 +70,9 @@ pub(super) fn other_upstream_findings(facts: &ExplainFacts) -> Vec<Finding> {
             row.destination_datacenter == name
                 && matches!(row.status, TrafficStatus::Failing | TrafficStatus::Denied)
         });
+        if let Some(peer) = lictor_api::peer_name::of_location(name) {
+            return peers::other_upstream_finding(facts, peer, fails);
+        }
         if fails && facts.upstream.is_plain() {
             let text = format!("calls from {source} to {destination} in datacenter {name} fail");
             let mend = format!("add -upstream-datacenter {} to see why", shell_quote(name));
@@ -129,7 +133,7 @@ fn failover_finding(
         let text = format!("the failover target {name} {state}: {}", target.problem);
         return Some(warning(text, &target.fix));
     }
-    if target.datacenter.is_empty() || target.healthy != Some(0) {
+    if target.is_local() || target.healthy != Some(0) {
         return None;
     }
     let text = format!("the failover target {name} has no healthy instance");

@@ -80,7 +80,7 @@ pub(super) fn recent_failover(facts: &ExplainFacts) -> Option<&ConnectionFailure
 pub(super) fn is_explained_datacenter(facts: &ExplainFacts, datacenter: &str) -> bool {
     facts.explanation().is_none_or(|explanation| {
         let mut targets = all_splits(explanation).flat_map(|split| &split.targets);
-        explanation.is_truncated || targets.any(|it| it.datacenter.eq_ignore_ascii_case(datacenter))
+        explanation.is_truncated || targets.any(|it| it.location().eq_ignore_ascii_case(datacenter))
     })
 }
 
@@ -308,6 +308,12 @@ fn target_advice(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
              service-resolver -name {}",
             shell_quote(&primary.service)
         ),
+        Some(primary) if !primary.peer.is_empty() => {
+            format!(
+                "ask the peer {} to start a healthy instance of {}",
+                primary.peer, primary.service
+            )
+        }
         Some(primary) if !primary.datacenter.is_empty() => {
             format!("start a healthy instance of {} with a sidecar", target_name(primary))
         }
@@ -324,8 +330,8 @@ fn target_advice(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
 /// has failed over. Returns an empty string for other splits.
 fn describe_order(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
     let has_failed_over = failover::of_split(facts, split).is_some();
-    let is_relevant = has_failed_over
-        || split.targets.len() > 1 && split.targets.iter().any(|it| !it.datacenter.is_empty());
+    let is_relevant =
+        has_failed_over || split.targets.len() > 1 && split.targets.iter().any(|it| !it.is_local());
     let Some(active) = split.active().filter(|_| is_relevant) else { return String::new() };
     let others = split.targets.iter().enumerate().filter(|(at, _)| *at != split.active_target);
     let usable = others.map(|(_, target)| target).filter(|target| target.healthy != Some(0));
@@ -345,16 +351,16 @@ fn describe_order(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
 pub(super) fn target_name(target: &ExplainedTarget) -> String {
     let name = describe_subset(&target.service, &target.subset);
     match target.datacenter.as_str() {
+        _ if !target.peer.is_empty() => format!("{name} in peer {}", target.peer),
         "" => name,
         datacenter => format!("{name} in datacenter {datacenter}"),
     }
 }
 
 fn describe_target(target: &ExplainedTarget) -> String {
-    let ExplainedTarget { peer, healthy, problem, .. } = target;
+    let ExplainedTarget { healthy, problem, .. } = target;
     let name = target_name(target);
     match healthy {
-        _ if !peer.is_empty() => format!("{name} in peer {peer} (not supported)"),
         Some(0) if !problem.is_empty() => format!("{name} ({problem})"),
         _ if !problem.is_empty() => format!("{name} (last known instances, because {problem})"),
         None => name,

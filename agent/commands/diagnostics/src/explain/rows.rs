@@ -13,7 +13,7 @@ use super::{
     facts::{ExplainFacts, is_healthy},
     routing::{is_explained_datacenter, reachable_routes},
 };
-use crate::diagnosis::traffic::dialed_service;
+use crate::diagnosis::traffic::{dialed_service, explained_name};
 
 /// Time between two reads of the traffic. The leader shares one round of reports for at most this
 /// long.
@@ -68,7 +68,8 @@ pub(super) fn source_rows(facts: &ExplainFacts) -> impl Iterator<Item = &Traffic
 
 /// A caller with the source's name in another datacenter has its own sidecars and upstreams.
 pub(super) fn is_source_row(facts: &ExplainFacts, row: &TrafficRow) -> bool {
-    facts.is_source(&row.source) && row.source_datacenter.is_empty()
+    let name = explained_name(&row.source, &row.source_datacenter);
+    facts.is_source(&name) && (row.source_datacenter.is_empty() || name != row.source)
 }
 
 /// Returns whether `row` counts calls to a datacenter that the explained upstream does not use.
@@ -115,7 +116,7 @@ fn serving_split<'a>(facts: &'a ExplainFacts, row: &TrafficRow) -> Option<&'a Ex
     let explanation = facts.explanation().filter(|_| is_dialed(facts, row))?;
     let is_target = |target: &ExplainedTarget| {
         target.service.eq_ignore_ascii_case(&row.destination)
-            && target.datacenter.eq_ignore_ascii_case(&row.destination_datacenter)
+            && target.location().eq_ignore_ascii_case(&row.destination_datacenter)
             && (row.subset.is_empty() || target.subset == row.subset)
     };
     let concerns_all_routes = row.route.is_empty()

@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, time::Duration};
 use futures_util::future::join_all;
 use lictor_api::{
     client::Client,
-    types::explain::{EXPLAIN_PATH, RouteExplanation, UPSTREAM_DATACENTER_PARAMETER},
+    types::explain::{
+        EXPLAIN_PATH, RouteExplanation, UPSTREAM_DATACENTER_PARAMETER, UPSTREAM_PEER_PARAMETER,
+    },
     upstream::{PREPARED_QUERY, is_other_datacenter},
 };
 
@@ -53,7 +55,13 @@ pub(super) fn queried_service<'a>(
 /// Finds a registered upstream with the destination's name. A local one takes precedence.
 pub(super) fn registered_choice(facts: &ExplainFacts) -> Option<UpstreamChoice> {
     if let Some(datacenter) = facts.upstream_datacenters().min() {
-        return Some(UpstreamChoice { datacenter: datacenter.to_owned(), query: None });
+        return Some(UpstreamChoice {
+            datacenter: datacenter.to_owned(),
+            ..UpstreamChoice::default()
+        });
+    }
+    if let Some(peer) = facts.upstream_peers().min() {
+        return Some(UpstreamChoice { peer: peer.to_owned(), ..UpstreamChoice::default() });
     }
     let name = facts.query_upstreams().find(|name| **name == facts.destination_argument)?;
     Some(query_choice(name))
@@ -65,7 +73,7 @@ fn registered_queries(facts: &ExplainFacts) -> Vec<UpstreamChoice> {
 }
 
 fn query_choice(name: &str) -> UpstreamChoice {
-    UpstreamChoice { datacenter: String::new(), query: Some(name.to_owned()) }
+    UpstreamChoice { query: Some(name.to_owned()), ..UpstreamChoice::default() }
 }
 
 async fn fetch_routes(
@@ -86,6 +94,7 @@ async fn fetch_routes(
         ("destination", destination.as_str()),
         (UPSTREAM_DATACENTER_PARAMETER, choice.datacenter.as_str()),
     ];
+    query.extend((!choice.peer.is_empty()).then_some((UPSTREAM_PEER_PARAMETER, &*choice.peer)));
     query.extend(request.iter().map(|(name, value)| (*name, value.as_str())));
     let routing = fetch_with_timeout(ROUTING_TIMEOUT, client, EXPLAIN_PATH, &query, "").await;
     let routing = routing.and_then(|explanation| check_version(facts, &choice, explanation));
@@ -95,6 +104,13 @@ async fn fetch_routes(
 fn conflict(facts: &ExplainFacts, choice: &UpstreamChoice) -> Option<&'static str> {
     if facts.gateway_kind().is_some() {
         return Some("a gateway has no upstreams: name a service, without -upstream-datacenter");
+    }
+    let has_remote_source = !lictor_api::peer_name::split(&facts.source.name).0.is_empty();
+    if has_remote_source {
+        return Some("a peer calls only this datacenter's services: name one of them");
+    }
+    if !choice.peer.is_empty() && !choice.datacenter.is_empty() {
+        return Some("a peer has no datacenters: omit -upstream-datacenter");
     }
     (choice.query.is_some() && !choice.datacenter.is_empty())
         .then_some("a prepared query runs in the source's datacenter: omit -upstream-datacenter")
@@ -108,7 +124,9 @@ fn check_version(
 ) -> Fetched<RouteExplanation> {
     let mut proxies = facts.source.endpoints.iter().flatten();
     let is_remote = proxies.any(|it| is_other_datacenter(&choice.datacenter, &it.node.datacenter));
-    if explanation.is_default_chain && (is_remote || choice.query.is_some()) {
+    if explanation.is_default_chain
+        && (is_remote || choice.query.is_some() || !choice.peer.is_empty())
+    {
         let reason = "the servers cannot explain this upstream: upgrade them";
         return Err(FetchError::Rejected(reason.to_owned()));
     }

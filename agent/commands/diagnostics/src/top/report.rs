@@ -224,9 +224,11 @@ fn describe_other_datacenters(rows: &[TrafficRow]) -> Option<String> {
         .filter(is_reached)
         .flat_map(|row| [&row.source_datacenter, &row.destination_datacenter]);
     let names = BTreeSet::from_iter(ends.map(String::as_str).filter(|name| !name.is_empty()));
-    let names = Vec::from_iter(names);
+    let (peers, names): (Vec<_>, Vec<_>) =
+        names.into_iter().partition(|name| lictor_api::peer_name::of_location(name).is_some());
     let note = match names.as_slice() {
-        [] => return None,
+        [] if peers.is_empty() => return None,
+        [] => "@peer:NAME: in a peered cluster, whose operators see its side".to_owned(),
         [name] => format!(
             "@{name}: in another datacenter. For its side, run: lictor top -datacenter {}",
             shell_quote(name)

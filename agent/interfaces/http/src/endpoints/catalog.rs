@@ -236,7 +236,7 @@ pub(super) async fn exported_services(
     let mut topics = WatchSet::from(Topic::Services);
     topics.add(Topic::ConfigKind(EXPORTED_SERVICES.into()));
     let filter = request.filter::<ServiceExport>().await?;
-    let (meta, rows) = cx.read(&request, topics, gateway::exported).await?;
+    let (meta, rows) = cx.read(&request, topics, lictor_mesh::peering::exported).await?;
     cx.authorize(&Access::Mesh { write: false })?;
     let rows = request.filtering(|| filter.apply(rows)).await?;
     Ok(Response::json(&rows)?.with_meta(&meta))

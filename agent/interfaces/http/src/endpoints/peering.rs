@@ -1,6 +1,6 @@
 //! `/v1/peering/` and `/v1/peerings` (Consul "Cluster Peering HTTP API").
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use lictor_api::types::{
@@ -12,7 +12,9 @@ use lictor_core::{
     fsm::{Command, PeeringCommand},
     state::{State, Topic, WatchSet},
 };
+use lictor_mesh::{inspection::Inspection, peering::find_call_problems};
 use lictor_peering::Peers;
+use lictor_runtime::pool;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -22,6 +24,8 @@ use crate::{RequestExt, ResponseExt};
 /// The servers issue their peering certificates after the first token.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(3);
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Time after which no further upstream or export is checked.
+const MAX_SEARCH_TIME: Duration = Duration::from_secs(2);
 
 /// `GET /v1/peerings`.
 pub(super) async fn list(cx: Context, request: Request) -> Result<Response, HttpError> {
@@ -105,4 +109,30 @@ async fn respond_from_leader(
         Some(response) => Ok(response),
         None => Ok(respond(&peers(cx)?, &state)?.with_meta(&meta)),
     }
+}
+
+/// `GET /v1/internal/peer-call-problems`. Omits the services that the caller may not read.
+pub(super) async fn list_call_problems(
+    cx: Context,
+    request: Request,
+) -> Result<Response, HttpError> {
+    cx.authorize(&Access::Peering { write: false })?;
+    let mut topics = WatchSet::from(Topic::Mesh);
+    topics.add(Topic::ConfigEntries);
+    topics.add(Topic::Peerings);
+    let (meta, state) = cx.read(&request, topics, |state| Box::new(State::clone(state))).await?;
+    let (viewer, policies) = (cx.viewer()?, cx.agent.default_policies());
+    let (config, started) = (cx.agent.config.load_full(), Instant::now());
+    let problems = pool::run(|| {
+        let inspection = Inspection {
+            state: &state,
+            datacenter: &config.datacenter,
+            remote: None,
+            viewer: viewer.as_ref(),
+            is_expired: &|| started.elapsed() >= MAX_SEARCH_TIME,
+        };
+        find_call_problems(inspection, &policies, !config.is_secondary_server())
+    })
+    .await;
+    Ok(Response::json(&problems)?.with_meta(&meta))
 }

@@ -36,6 +36,8 @@ const BURST: Duration = Duration::from_secs(8);
 /// The minimum costs limit the number of messages and of log entries.
 const MESSAGE_COST_BYTES: usize = 512;
 const COMMIT_COST_BYTES: usize = 32 << 10;
+/// New roots wake every proxy, so they cost as much as the data of one second.
+const ROOTS_COST_BYTES: usize = 4 << 20;
 const MAX_BATCH_CHANGES: usize = 256;
 
 /// A leaky bucket: the time at which the messages so far are paid for.
@@ -137,6 +139,9 @@ impl Session {
         let code = PeeringProblemCode::RejectedImport;
         self.guard.record_result(code, &update.id, error.as_deref());
         for (change, bytes) in changes {
+            if matches!(change, ImportChange::Roots(_)) {
+                rate.charge(ROOTS_COST_BYTES);
+            }
             if let ImportChange::Names(names) = &change {
                 let is_listed =
                     |id: &str| names.contains(id.trim_end_matches(SIDECAR_PROXY_SUFFIX));

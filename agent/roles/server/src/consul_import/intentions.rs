@@ -66,11 +66,12 @@ impl Conversion {
             }
         };
         for source in sources {
-            let name = text(&source, "Name").to_owned();
-            let cluster = [text(&source, "Peer"), text(&source, "SamenessGroup")].concat();
-            if !cluster.is_empty() {
-                let outcome = "restored without an intention whose source is in a peer";
-                let name = format!("{name} of {cluster} => {destination}");
+            let name = lictor_api::peer_name::join(text(&source, "Peer"), text(&source, "Name"))
+                .into_owned();
+            let group = text(&source, "SamenessGroup");
+            if !group.is_empty() {
+                let outcome = "restored without an intention whose source is a sameness group";
+                let name = format!("{name} of {group} => {destination}");
                 self.report.warn(CONFIG_ENTRY, outcome, &name);
                 continue;
             }

@@ -1,7 +1,8 @@
 //! Commits the pairs of services that reports show, for `lictor intention suggest`.
 //!
 //! A pair has no datacenter, because intentions are shared and ignore it. A call between two
-//! datacenters is recorded in both.
+//! datacenters is recorded in both. A call across a peering is not recorded, because its name
+//! would stand for a local service.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -52,7 +53,11 @@ pub(super) fn command_for_news(
 }
 
 fn sighting(service: &str, series: &Series) -> Option<Sighting> {
-    if !has_valid_peer(series) || series.calls == 0 && series.open_connections == 0 {
+    let crosses_peering = lictor_api::peer_name::of_location(&series.peer_datacenter).is_some();
+    if crosses_peering
+        || !has_valid_peer(series)
+        || series.calls == 0 && series.open_connections == 0
+    {
         return None;
     }
     // Only a plaintext call that has worked is a reason to suggest an intention.

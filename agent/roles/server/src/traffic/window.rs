@@ -94,7 +94,9 @@ impl Labels {
             upstream.clear();
         }
         peer_datacenter.make_ascii_lowercase();
-        let names = [&*peer_datacenter, &*upstream, &*subset, &*gateway];
+        let location =
+            lictor_api::peer_name::of_location(&peer_datacenter).unwrap_or(&peer_datacenter);
+        let names = [location, &*upstream, &*subset, &*gateway];
         let parts = rule.unwrap_or(&route).splitn(2, '/');
         let is_valid = parts.chain(names).all(|name| name.is_empty() || is_service_name(name));
         let overflow = Self { is_inbound: *is_inbound, is_http: *is_http, ..Self::default() };

@@ -51,6 +51,7 @@ pub enum ConfigEntryCommand {
 /// merges the change into the destination's config entry, so clients that change different sources
 /// do not overwrite each other. Service names are in lower case.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "`Command` boxes the whole value")]
 pub enum IntentionCommand {
     /// Inserts the intention for a source service, or replaces the existing intention for that
     /// source.

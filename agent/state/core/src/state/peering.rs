@@ -117,6 +117,11 @@ impl Peerings {
         self.imports.get(name).map(|it| &**it)
     }
 
+    /// Returns whether no peering and no import differs from an earlier version.
+    pub fn is_same_as(&self, earlier: &Self) -> bool {
+        self.indexes == earlier.indexes && self.imports.ptr_eq(&earlier.imports)
+    }
+
     /// Returns the index of the last change to a peering, apart from its instances.
     pub fn index(&self) -> u64 {
         self.indexes.rows
@@ -132,6 +137,11 @@ impl Peerings {
         if old.is_some_and(|old| **old == row) {
             return;
         }
+        if old
+            .is_none_or(|old| old.roots != row.roots || old.is_terminated() != row.is_terminated())
+        {
+            change.touch(Topic::PeerRoots);
+        }
         row.create_index = old.map_or(change.index, |old| old.create_index);
         row.modify_index = change.index;
         self.rows.insert(row.name.as_str().into(), Arc::new(row));
@@ -142,6 +152,7 @@ impl Peerings {
         self.remove_imports(change, name);
         let existed = self.rows.remove(name).is_some();
         if existed {
+            change.touch(Topic::PeerRoots);
             self.mark_changed(change);
         }
         existed

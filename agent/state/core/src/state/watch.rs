@@ -87,6 +87,8 @@ pub enum Topic {
     KubernetesObject(Arc<str>),
     /// All peerings, with their roots and the names that they export.
     Peerings,
+    /// The list of peers, and their roots. It changes far less often than [`Self::Peerings`].
+    PeerRoots,
     /// A part of a peer's catalog.
     Imported(Arc<str>, Box<Topic>),
 }

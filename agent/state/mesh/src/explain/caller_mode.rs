@@ -15,7 +15,7 @@ use crate::{mesh_gateway::caller_mode, upstream_name};
 
 /// Returns the mode that the service `caller` sets for its calls to `service`. `proxy` and
 /// `upstream` are its registrations.
-pub(super) fn registered_mode(
+pub(crate) fn registered_mode(
     state: &State,
     caller: &str,
     proxy: Option<&NodeService>,
@@ -30,7 +30,7 @@ pub(super) fn registered_mode(
 
 /// Returns the catalog name of an upstream's service, or `None` for a prepared query.
 pub(crate) fn upstream_service(state: &State, caller: &str, upstream: &Upstream) -> Option<String> {
-    if is_query(upstream) {
+    if is_query(upstream) || !upstream.destination_peer.is_empty() {
         return None;
     }
     let (mut topics, written) = (WatchSet::default(), upstream.destination_name.as_str());

@@ -77,9 +77,6 @@ impl<'a> PathFinder<'a> {
         is_selective_query: bool,
     ) -> GatewayPath {
         let mut path = GatewayPath::default();
-        if !target.peer.is_empty() {
-            return path;
-        }
         let remote = Some(target.datacenter.as_str()).filter(|name| !name.is_empty());
         if is_selective_query && (mode != MeshGatewayMode::None || target.external.is_some()) {
             path.problem = Some(PathProblem {

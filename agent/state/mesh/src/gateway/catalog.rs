@@ -192,7 +192,7 @@ pub fn ingress<'s>(state: &'s State, service: &str) -> impl Iterator<Item = Inst
 }
 
 /// Returns the names of all services except proxies, gateways and the servers' own service.
-pub(super) fn typical_services(state: &State) -> impl Iterator<Item = &str> {
+pub(crate) fn typical_services(state: &State) -> impl Iterator<Item = &str> {
     let is_typical = move |name: &&str| {
         let mut instances = state.catalog.service_instances(name);
         *name != CONSUL_SERVICE && instances.any(|it| it.service.kind == ServiceKind::Typical)

@@ -84,5 +84,5 @@ fn lists_exported_services_with_their_peers() {
         {"Service": "db", "Consumers": {"Peers": ["east", "west"]}},
         {"Service": "web", "Consumers": {"Peers": ["east"]}},
     ]);
-    assert_eq!(json!(exported(&state)), expected);
+    assert_eq!(json!(crate::peering::exported(&state)), expected);
 }

@@ -9,6 +9,7 @@ use lictor_api::{
     contract::SIDECAR_PROXY_SUFFIX,
     names::fold,
     namespace::{self, Pattern, patterns_matching},
+    peer_name,
     types::intention::{IntentionAction, ServiceIntentions, SourceIntention},
 };
 use lictor_core::state::ConfigEntries;
@@ -30,7 +31,7 @@ pub(crate) fn denied_proxy_name(
 ) -> Option<String> {
     let source = intention.source;
     let covers_both = matches!(
-        Pattern::parse(&source.name),
+        Pattern::parse(peer_name::split(&source.name).1),
         Pattern::Any | Pattern::Namespace(namespace::DEFAULT)
     );
     if covers_both || source.action == Some(IntentionAction::Allow) {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use lictor_api::{
     names::fold,
     namespace::{self, Pattern},
+    peer_name,
     types::{
         config_entry::{IntentionPermission, JwtRequirement},
         intention::{Intention, IntentionAction, ServiceIntentions, SourceIntention},
@@ -37,6 +38,8 @@ struct BorrowedIntentionFields<'a> {
     #[serde(rename = "SourceNS")]
     source_ns: &'a str,
     source_name: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    source_peer: &'a str,
     #[serde(rename = "DestinationNS")]
     destination_ns: &'a str,
     destination_name: &'a str,
@@ -96,6 +99,7 @@ impl<'a> IntentionRef<'a> {
             description: fields.description.to_owned(),
             source_ns: fields.source_ns.to_owned(),
             source_name: fields.source_name.to_owned(),
+            source_peer: fields.source_peer.to_owned(),
             destination_ns: fields.destination_ns.to_owned(),
             destination_name: fields.destination_name.to_owned(),
             source_type: fields.source_type.to_owned(),
@@ -112,11 +116,13 @@ impl<'a> IntentionRef<'a> {
     fn fields(self) -> BorrowedIntentionFields<'a> {
         let Self { entry, source } = self;
         let destination = &source.written.destination;
+        let (source_peer, source_name) = peer_name::split(source.written_name());
         BorrowedIntentionFields {
             id: &source.legacy_id,
             description: &source.description,
             source_ns: namespace::DEFAULT,
-            source_name: source.written_name(),
+            source_name,
+            source_peer,
             destination_ns: namespace::DEFAULT,
             destination_name: if destination.is_empty() { &entry.name } else { destination },
             source_type: &source.source_type,
@@ -124,7 +130,7 @@ impl<'a> IntentionRef<'a> {
             permissions: &source.permissions,
             jwt: self.jwt(),
             meta: if source.legacy_meta.is_empty() { &entry.meta } else { &source.legacy_meta },
-            precedence: source.precedence,
+            precedence: source.shown_precedence(),
             create_index: entry.create_index,
             modify_index: entry.modify_index,
         }

@@ -6,7 +6,11 @@ use lictor_api::{
     contract::SOURCE_TYPE_CONSUL,
     names::fold,
     namespace::Pattern,
-    types::intention::{ServiceIntentions, SourceIntention},
+    peer_name,
+    types::{
+        intention::{ServiceIntentions, SourceIntention},
+        peering::is_peer_name,
+    },
 };
 
 /// Maximum length of a description or a meta value.
@@ -28,6 +32,8 @@ pub enum InvalidIntention {
     SourceName(usize),
     #[error("Sources[{0}].Name: wildcard character '*' cannot be used with partial values")]
     SourcePartialWildcard(usize),
+    #[error("Sources[{0}].Peer {1:?} must be the name of one peer, in lower case")]
+    SourcePeer(usize, String),
     #[error("Sources[{0}].Type must be set to 'consul'")]
     SourceType(usize),
     #[error("Sources[{0}].Description exceeds maximum length {MAX_TEXT_BYTES}")]
@@ -71,6 +77,7 @@ impl InvalidIntention {
             Self::PartialWildcard => format!("Destination{text}"),
             _ => text
                 .replace("Sources[0].Name", "SourceName")
+                .replace("Sources[0].Peer", "SourcePeer")
                 .replace("Sources[0].Type", "SourceType")
                 .replace("Sources[0].LegacyID", "ID")
                 .replace("Sources[0].", ""),
@@ -130,10 +137,14 @@ fn validate_source(
     source: &SourceIntention,
     any_destination: bool,
 ) -> Result<(), InvalidIntention> {
-    if source.name.is_empty() {
+    let (peer, name) = peer_name::split(source.written_name());
+    if name.is_empty() {
         return Err(InvalidIntention::SourceName(index));
     }
-    if has_partial_wildcard(&source.name) {
+    if !peer.is_empty() && !is_peer_name(peer) {
+        return Err(InvalidIntention::SourcePeer(index, peer.to_owned()));
+    }
+    if has_partial_wildcard(name) {
         return Err(InvalidIntention::SourcePartialWildcard(index));
     }
     if !matches!(source.source_type.as_str(), "" | SOURCE_TYPE_CONSUL) {

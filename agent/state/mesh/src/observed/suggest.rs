@@ -279,7 +279,7 @@ fn merge(
     for source in &mut entry.sources {
         source.precedence = 0;
         source.source_type.clear();
-        let name = fold(&source.name).into_owned();
+        let name = fold(&lictor_api::peer_name::join(&source.peer, &source.name)).into_owned();
         if let Some(changed) = sources.remove(name.as_str()) {
             source.permissions = changed.permissions;
         }

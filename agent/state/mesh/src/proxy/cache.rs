@@ -35,7 +35,7 @@ use super::{
     shared_list::SharedList,
     upstream_chain::UpstreamChain,
 };
-use crate::{locality::Locality, remote::RemoteKey};
+use crate::{locality::Locality, peering::PeerService, remote::RemoteKey};
 
 const MIB: u64 = 1 << 20;
 
@@ -134,11 +134,14 @@ pub(super) struct ChainKey {
     pub(super) service: Folded<ServiceName>,
     /// The datacenter in which the chain starts, in lower case. Empty for the proxy's own.
     pub(super) datacenter: String,
+    /// Empty for a service of this cluster.
+    pub(super) peer: String,
     /// The protocol override, or an empty string.
     pub(super) protocol: String,
     pub(super) gateway_mode: Option<MeshGatewayMode>,
     pub(super) supports_http: bool,
     pub(super) supports_sni: bool,
+    pub(super) supports_peering: bool,
 }
 
 pub(super) struct ChainInputs {
@@ -158,6 +161,7 @@ pub(super) struct SharedChain {
     pub(super) services: Vec<Folded<ServiceName>>,
     /// The targets in other datacenters, without duplicates.
     pub(super) remote_services: Vec<RemoteKey>,
+    pub(super) peer_services: Vec<PeerService>,
     /// The encoded size of the routes.
     pub(super) route_bytes: usize,
     /// Whether the service has a router, a splitter or a resolver.
@@ -169,6 +173,7 @@ pub(super) struct SharedChain {
 pub(super) struct TargetKey {
     pub(super) service: Folded<ServiceName>,
     pub(super) remote_datacenter: Option<Arc<str>>,
+    pub(super) peer: Option<Arc<str>>,
     pub(super) subset_name: String,
     pub(super) supports_sni: bool,
     pub(super) filter: String,

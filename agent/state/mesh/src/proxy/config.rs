@@ -263,7 +263,7 @@ pub struct Endpoint {
 /// A gateway between a proxy and its target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct GatewayHop {
-    /// The gateway's service name.
+    /// The gateway's service name. Empty for a peer's sidecar.
     pub name: String,
     /// The TLS server name by which the gateway finds the target.
     pub server_name: String,
@@ -272,6 +272,8 @@ pub struct GatewayHop {
     pub backend_count: u32,
     /// Changes with the instances and gateways behind a mesh gateway.
     pub backend_hash: u64,
+    /// Further identities that the endpoint of a peer may present.
+    pub other_spiffe_ids: Arc<[String]>,
 }
 
 /// The ports and addresses of an endpoint's pod.

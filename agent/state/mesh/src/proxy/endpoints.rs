@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     locality::{Locality, locality_of},
+    peering::{PeerProblem, PeerService},
     remote::RemoteKey,
     routing::SubsetFilter,
     server_name::canonical_address,
@@ -38,6 +39,7 @@ pub(super) struct TargetSelector<'a> {
     pub(super) service: &'a str,
     /// Set for a target in another datacenter.
     pub(super) remote: Option<&'a RemoteKey>,
+    pub(super) peer: Option<&'a PeerService>,
     pub(super) subset_name: &'a str,
     pub(super) definition: &'a ResolverSubset,
     /// The compiled `definition`.
@@ -51,8 +53,10 @@ pub(super) struct TargetSelector<'a> {
 pub(super) struct Candidates<List = Vec<Endpoint>> {
     /// The endpoints in the caller's zone, those in its region, and all others.
     pub(super) tiers: [List; 3],
-    /// Whether the endpoints are terminating pods, because no pod is ready.
-    pub(super) are_terminating: bool,
+    /// Whether the endpoints are terminating pods, or gateways without a known instance.
+    pub(super) are_last_resort: bool,
+    /// The reason why a peer provides no endpoints.
+    pub(super) peer_problem: Option<PeerProblem>,
     /// Number of instances that were examined to find the endpoints.
     pub(super) examined: usize,
 }
@@ -70,15 +74,15 @@ pub(super) struct CatalogReader<'a> {
 
 impl Candidates {
     pub(super) fn share(self) -> Candidates<SharedList<Endpoint>> {
-        let Self { tiers, are_terminating, examined } = self;
-        Candidates { tiers: tiers.map(SharedList::from), are_terminating, examined }
+        let Self { tiers, are_last_resort, peer_problem, examined } = self;
+        Candidates { tiers: tiers.map(SharedList::from), are_last_resort, peer_problem, examined }
     }
 }
 
 impl TargetSelector<'_> {
     /// Returns whether this is a target of `service` in the proxy's own datacenter.
     pub(super) fn is_local(&self, service: &str) -> bool {
-        self.remote.is_none() && self.service == service
+        self.remote.is_none() && self.peer.is_none() && self.service == service
     }
 
     /// Returns an endpoint's index in [`Candidates::tiers`]. Calls `find_instance` only if nearby
@@ -202,7 +206,7 @@ fn endpoint(instance: Instance<'_>, trust_domain: &str, datacenter: &str) -> Opt
 }
 
 /// Returns the address and the weight of an instance, as an endpoint without an identity.
-pub(super) fn address_of(instance: Instance<'_>, is_remote: bool) -> Endpoint {
+pub(crate) fn address_of(instance: Instance<'_>, is_remote: bool) -> Endpoint {
     let weight = match instance.status {
         CheckStatus::Warning => instance.service.weights.warning,
         // COMPAT: Go's client sends a zero weight when none is set.

@@ -4,7 +4,7 @@
 //! failover target, and finally terminating pods and the last known endpoints of unreachable
 //! datacenters.
 
-use lictor_api::{mesh::v1, upstream::MeshGatewayMode};
+use lictor_api::{mesh::v1, peer_name, upstream::MeshGatewayMode};
 
 use super::{
     config::{Cluster, Endpoint, ResolvedUpstream},
@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     locality::Locality,
+    peering::PeerProblem,
     remote::{RemoteProblem, RemoteService},
     routing::SubsetFilter,
 };
@@ -101,7 +102,7 @@ impl EndpointSearch<'_> {
         let (mut preferred, mut last_resort) = (Vec::new(), Vec::new());
         let (mut pending_targets, mut remote_problem) = (Vec::new(), None);
         let mut preferred_pending = Vec::new();
-        for target in resolver.targets.iter().filter(|target| !target.is_in_peer) {
+        for target in &resolver.targets {
             if preferred.len() >= 2 || self.examined >= MAX_ENDPOINTS {
                 break;
             }
@@ -124,6 +125,10 @@ impl EndpointSearch<'_> {
                 continue;
             };
             self.examined += found.examined;
+            if let Some(problem) = peer_problem(target, &found) {
+                remote_problem.get_or_insert(problem);
+                continue;
+            }
             let tiers = match self.route_through_gateways(target, found.tiers) {
                 Ok(tiers) => tiers,
                 Err(NoMeshGateway::Unknown(problem)) => {
@@ -139,7 +144,7 @@ impl EndpointSearch<'_> {
             };
             for tier in tiers.into_iter().filter(|tier| !tier.is_empty()) {
                 let has_weight = tier.iter().any(|endpoint| endpoint.weight > 0);
-                if has_weight && !found.are_terminating && !is_stale {
+                if has_weight && !found.are_last_resort && !is_stale {
                     preferred.push((target, tier));
                 } else {
                     last_resort.push((target, tier));
@@ -198,6 +203,7 @@ impl EndpointSearch<'_> {
         (self.find_candidates)(&TargetSelector {
             service,
             remote: target.remote.as_ref(),
+            peer: target.peer.as_ref(),
             subset_name,
             definition: &target.subset,
             subset,
@@ -206,14 +212,18 @@ impl EndpointSearch<'_> {
     }
 }
 
+fn peer_problem<List>(target: &UpstreamTarget, found: &Candidates<List>) -> Option<String> {
+    let is_local = target.gateway_mode == MeshGatewayMode::Local;
+    let problem = found.peer_problem.or(is_local.then_some(PeerProblem::LocalGatewayMode))?;
+    Some(problem.describe(&target.peer.as_ref()?.peer, &target.service))
+}
+
 fn service_subset(target: &UpstreamTarget) -> v1::ServiceSubset {
+    let datacenter = target.remote.as_ref().map(|key| key.datacenter.to_string());
+    let peer = target.peer.as_ref().map(|key| peer_name::location(&key.peer));
     v1::ServiceSubset {
         service: target.service.clone(),
         subset: target.subset_name.clone(),
-        datacenter: target
-            .remote
-            .as_ref()
-            .map(|key| key.datacenter.to_string())
-            .unwrap_or_default(),
+        datacenter: datacenter.or(peer).unwrap_or_default(),
     }
 }

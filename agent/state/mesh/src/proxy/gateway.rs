@@ -122,6 +122,7 @@ pub(super) fn compile(
             rules: Vec::new(),
             default_allow: false,
             jwt_providers: Vec::new(),
+            peers: Vec::new(),
             revocations: policies.fold(Revocations::new(), |all, it| {
                 if all.ptr_eq(&it.policy.revocations) {
                     all
@@ -154,9 +155,9 @@ impl Backends {
                 backends::compile(state, topics, view, registered, default_allow, all, guards)
             }
             Self::Linked(services) => {
-                sni_backends::of_linked_services(topics, view, registered, services)
+                sni_backends::of_linked_services(state, topics, view, registered, services)
             }
-            Self::Mesh => return sni_backends::of_mesh(topics, view, registered),
+            Self::Mesh => return sni_backends::of_mesh(state, topics, view, registered),
         };
         (upstreams, BTreeSet::new())
     }

@@ -8,6 +8,7 @@ use std::{
 use lictor_api::{
     ServiceName,
     mesh::v1::UpstreamRequest,
+    peer_name,
     types::{catalog::Upstream as RegisteredUpstream, config_entry::ServiceDefaults},
     upstream::{MAX_QUERIES, MeshGatewayMode, PREPARED_QUERY, is_other_datacenter},
 };
@@ -26,6 +27,7 @@ use super::{
     view::MeshView,
 };
 use crate::{
+    peering::PeerService,
     remote::RemoteKey,
     routing::{has_chain, service_key},
     upstream_name,
@@ -45,6 +47,8 @@ struct DeclaredUpstream<'a> {
     /// The catalog name, if it differs from `service`.
     resolved_service: Option<String>,
     datacenter: String,
+    /// Empty for a service of this cluster.
+    peer: &'a str,
     address: ListenAddress,
     rejection: Option<String>,
     /// The upstream's free-form `Config` map from the registration.
@@ -71,7 +75,8 @@ pub(super) fn compile(
             duplicate.service = upstream.service;
             continue;
         }
-        let settings = UpstreamSettings::read(upstream.destination(), upstream.config, defaults);
+        let name = peer_name::join(upstream.peer, upstream.destination());
+        let settings = UpstreamSettings::read(&name, upstream.config, defaults);
         let resolved = compiler.resolve_upstream(topics, &upstream, &settings);
         let DeclaredUpstream { id, service, resolved_service, datacenter, address, .. } = upstream;
         let upstream = Upstream {
@@ -109,14 +114,17 @@ impl<'a> UpstreamCompiler<'a> {
         if let Some(reason) = &upstream.rejection {
             return Err(reason.clone());
         }
-        let query = upstream.query.as_ref();
-        let protocol = if query.is_some() {
-            settings.registered_protocol.as_str()
-        } else {
-            settings.protocol()
+        let (query, peer, view) = (upstream.query.as_ref(), upstream.peer, self.view);
+        let protocol = match settings.protocol() {
+            _ if query.is_some() => settings.registered_protocol.as_str(),
+            "" if !peer.is_empty() => {
+                PeerService::new(peer, &upstream.service).protocol(&view.peerings)
+            }
+            configured => configured,
         };
         let gateway_mode = upstream.gateway_mode.or(self.view.chain_options(settings).gateway_mode);
-        let options = ChainOptions { datacenter: &upstream.datacenter, protocol, gateway_mode };
+        let options =
+            ChainOptions { datacenter: &upstream.datacenter, peer, protocol, gateway_mode };
         self.resolve_service(topics, upstream.destination(), query, options)
     }
 
@@ -132,7 +140,7 @@ impl<'a> UpstreamCompiler<'a> {
         options: ChainOptions<'_>,
     ) -> Result<Arc<ResolvedUpstream>, String> {
         let viewer = query.and_then(|found| found.bearer.as_ref()).or(self.view.reader().viewer);
-        if let Some(viewer) = viewer {
+        if let Some(viewer) = viewer.filter(|_| options.peer.is_empty()) {
             viewer
                 .authorize(&Access::read_service(&ServiceName::from(service)))
                 .map_err(|denied| denied.to_string())?;
@@ -227,6 +235,11 @@ fn collect_declared_upstreams<'a>(
                 upstream.rejection = Some(reason.to_owned());
             }
         }
+        let is_elsewhere = is_other_datacenter(&registered.datacenter, options.datacenter);
+        if !upstream.peer.is_empty() && (is_elsewhere || upstream.query.is_some()) {
+            let reason = "DestinationPeer cannot be combined with a prepared query or a Datacenter";
+            upstream.rejection = Some(reason.to_owned());
+        }
         let conflict =
             own.iter().find(|own| own.id != upstream.id && own.address == upstream.address);
         if let Some(own) = conflict {
@@ -241,7 +254,8 @@ fn collect_declared_upstreams<'a>(
         }
         all.push(upstream);
     }
-    for upstream in all.iter_mut().filter(|it| it.query.is_none() && it.rejection.is_none()) {
+    let local = all.iter_mut().filter(|it| it.peer.is_empty());
+    for upstream in local.filter(|it| it.query.is_none() && it.rejection.is_none()) {
         let resolve = match is_other_datacenter(&upstream.datacenter, options.datacenter) {
             true => upstream_name::resolve_remote,
             false => upstream_name::resolve,
@@ -269,6 +283,7 @@ impl<'a> DeclaredUpstream<'a> {
             service: service.to_owned(),
             resolved_service: None,
             datacenter: if datacenter.is_empty() { own_datacenter } else { datacenter }.to_owned(),
+            peer: "",
             address: ListenAddress::Tcp { host: host.to_owned(), port },
             rejection: None,
             config: None,
@@ -292,11 +307,7 @@ impl<'a> DeclaredUpstream<'a> {
         let mut upstream = Self::new_tcp(name, &registered.datacenter, host, port, own_datacenter);
         upstream.config = Some(&registered.config);
         upstream.gateway_mode = MeshGatewayMode::parse(&registered.mesh_gateway.mode);
-        let peer = &registered.destination_peer;
-        if !peer.is_empty() {
-            upstream.rejection =
-                Some(format!("it is in the peer {peer:?}, and mesh calls do not cross peerings"));
-        }
+        upstream.peer = &registered.destination_peer;
         if !path.is_empty() {
             let mode = registered.socket_mode().unwrap_or(DEFAULT_SOCKET_MODE);
             upstream.id = format!("{name}:{path}");

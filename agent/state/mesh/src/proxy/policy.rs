@@ -7,13 +7,15 @@ use lictor_api::{
     ServiceName,
     mesh::v1,
     namespace::{Pattern, patterns_matching},
+    peer_name,
     types::config_entry::SERVICE_INTENTIONS,
 };
 use lictor_core::state::{Folded, State, Topic, WatchSet, catalog::revoked::RevokedPods};
 
 use super::jwt_providers;
 use crate::{
-    intention::{self, ANY},
+    intention::{self, ANY, IntentionRef},
+    peering::{calling_peers, peer_roots},
     routing::service_key,
 };
 
@@ -30,6 +32,23 @@ pub struct Policy {
     /// The usable providers that the rules refer to.
     pub jwt_providers: Vec<v1::JwtProvider>,
     pub revocations: Revocations,
+    /// The peers to which the service is exported. `rules` never admit their services.
+    pub peers: Vec<PeerPolicy>,
+}
+
+/// Like [`Policy`], for the services of one peer.
+#[derive(Debug, Clone)]
+pub struct PeerPolicy {
+    pub roots: v1::PeerRoots,
+    /// The sources do not include the peer's name.
+    pub rules: Vec<Rule>,
+    pub default_allow: bool,
+}
+
+impl PeerPolicy {
+    pub fn may_allow(&self) -> bool {
+        self.default_allow || self.rules.iter().any(Rule::may_allow)
+    }
 }
 
 /// One intention, as a proxy applies it.
@@ -62,6 +81,7 @@ impl Policy {
     pub fn compile(
         state: &State,
         topics: &mut WatchSet,
+        datacenter: &str,
         service: &str,
         default_allow: bool,
     ) -> Self {
@@ -69,43 +89,23 @@ impl Policy {
             topics.add(Topic::config_entry(SERVICE_INTENTIONS, &destination));
         }
         let intentions = intention::for_destination(&state.config_entries, service);
-        let mut names = intentions.iter().flat_map(|it| [&it.source.name, &it.entry.name]);
-        let has_namespaces = names.any(|name| Pattern::parse(name).namespace().is_some());
-        let admits_unnamed = default_allow
-            || intentions
-                .iter()
-                .any(|it| it.may_allow() && Pattern::parse(&it.source.name).is_wildcard());
-        let deny = |source, precedence| Rule { source, precedence, ..Rule::default() };
-        let (mut rules, mut has_unlisted) = (Vec::with_capacity(intentions.len()), false);
-        for of_entry in intentions.chunk_by(|a, b| a.entry.name == b.entry.name) {
-            let unlisted = intention::unlisted_names(state, topics, of_entry[0].entry);
-            has_unlisted |= !unlisted.is_empty();
-            rules.extend(unlisted.into_iter().map(|name| deny(name, 0)));
-            for &intention in of_entry {
-                let precedence = intention.source.precedence;
-                // Invalid permissions deny the source entirely, because `allow` is false.
-                let http =
-                    intention::convert_request_rules(intention, default_allow).and_then(Result::ok);
-                let (source, follows_permissions) = (intention.source.name.clone(), http.is_some());
-                rules.push(Rule { allow: intention.allows(), http, ..deny(source, precedence) });
-                if admits_unnamed {
-                    let name =
-                        intention::denied_proxy_name(&state.config_entries, service, intention);
-                    rules.extend(
-                        name.map(|it| Rule { follows_permissions, ..deny(it, precedence) }),
-                    );
-                }
-            }
-        }
-        // With namespaces, overlapping intentions can have equal precedence. A proxy would let the
-        // deny win instead of the narrower source. Unlisted names have no precedence of their own.
-        if has_namespaces || has_unlisted {
-            rules.iter_mut().rev().zip(1..).for_each(|(rule, rank)| rule.precedence = rank);
-        }
+        let callers = calling_peers(state, topics, datacenter, service);
+        let mut rules_of = |peer: &str| {
+            let own = intentions.iter().filter(|it| peer_name::split(&it.source.name).0 == peer);
+            compile_rules(state, topics, service, &Vec::from_iter(own.copied()), default_allow)
+        };
+        let rules = rules_of("");
+        let roots = callers.into_iter().filter_map(|peer| peer_roots(&state.peerings, peer).ok());
+        let peers = Vec::from_iter(roots.map(|roots| PeerPolicy {
+            rules: rules_of(&roots.peer),
+            roots,
+            default_allow,
+        }));
         let revocations = allowed_source_revocations(state, topics, &rules, default_allow);
-        let request_rules = rules.iter().filter_map(|rule| rule.http.as_ref());
+        let all_rules = rules.iter().chain(peers.iter().flat_map(|peer| &peer.rules));
+        let request_rules = all_rules.filter_map(|rule| rule.http.as_ref());
         let jwt_providers = jwt_providers::compile(&state.config_entries, topics, request_rules);
-        Self { rules, default_allow, jwt_providers, revocations }
+        Self { rules, default_allow, jwt_providers, revocations, peers }
     }
 
     /// Replaces `*.NAMESPACE` sources with the names of registered services, for a proxy that cannot
@@ -149,12 +149,63 @@ impl Policy {
     pub(super) fn remove_request_rules(&mut self) {
         self.rules.iter_mut().for_each(|rule| rule.http = None);
         self.jwt_providers.clear();
+        self.peers.clear();
     }
 
     pub(super) fn deny_all(&mut self) {
         self.rules.clear();
+        self.peers.clear();
         self.default_allow = false;
     }
+}
+
+/// Converts the intentions of one cluster's sources, which are sorted by precedence.
+fn compile_rules(
+    state: &State,
+    topics: &mut WatchSet,
+    service: &str,
+    intentions: &[IntentionRef<'_>],
+    default_allow: bool,
+) -> Vec<Rule> {
+    fn pattern(name: &str) -> Pattern<'_> {
+        Pattern::parse(peer_name::split(name).1)
+    }
+    let mut names = intentions.iter().flat_map(|it| [&it.source.name, &it.entry.name]);
+    let has_namespaces = names.any(|name| pattern(name).namespace().is_some());
+    let admits_unnamed = default_allow
+        || intentions.iter().any(|it| it.may_allow() && pattern(&it.source.name).is_wildcard());
+    let deny = |source: &str, precedence| Rule {
+        source: peer_name::split(source).1.to_owned(),
+        precedence,
+        ..Rule::default()
+    };
+    let (mut rules, mut has_unlisted) = (Vec::with_capacity(intentions.len()), false);
+    for of_entry in intentions.chunk_by(|a, b| a.entry.name == b.entry.name) {
+        if peer_name::split(&of_entry[0].source.name).0.is_empty() {
+            let unlisted = intention::unlisted_names(state, topics, of_entry[0].entry);
+            has_unlisted |= !unlisted.is_empty();
+            rules.extend(unlisted.iter().map(|name| deny(name, 0)));
+        }
+        for &intention in of_entry {
+            let (source, precedence) =
+                (&intention.source.name, intention.source.shown_precedence());
+            // Invalid permissions deny the source entirely, because `allow` is false.
+            let http =
+                intention::convert_request_rules(intention, default_allow).and_then(Result::ok);
+            let follows_permissions = http.is_some();
+            rules.push(Rule { allow: intention.allows(), http, ..deny(source, precedence) });
+            if admits_unnamed {
+                let name = intention::denied_proxy_name(&state.config_entries, service, intention);
+                rules.extend(name.map(|it| Rule { follows_permissions, ..deny(&it, precedence) }));
+            }
+        }
+    }
+    // With namespaces, overlapping intentions can have equal precedence. A proxy would let the
+    // deny win instead of the narrower source. Unlisted names have no precedence of their own.
+    if has_namespaces || has_unlisted {
+        rules.iter_mut().rev().zip(1..).for_each(|(rule, rank)| rule.precedence = rank);
+    }
+    rules
 }
 
 /// Returns the revoked pods of the services that may connect or send requests. Other services are

@@ -67,7 +67,7 @@ pub(crate) struct PortRoute<'a> {
 pub(super) struct SelectedPods<'a> {
     pub(super) pods: Vec<(&'a EndpointProxy, Endpoint)>,
     /// Whether the pods are terminating, because no endpoint is ready.
-    pub(super) are_terminating: bool,
+    pub(super) are_last_resort: bool,
 }
 
 /// An endpoint with the target port of one Service port.
@@ -163,7 +163,7 @@ impl<'a> PortRoute<'a> {
         let selected =
             select_backends_for_caller(backends, self.options.caller, self.is_node_local);
         SelectedPods {
-            are_terminating: selected.iter().all(|(it, _)| it.state == EndpointState::Terminating),
+            are_last_resort: selected.iter().all(|(it, _)| it.state == EndpointState::Terminating),
             pods: selected.into_iter().filter_map(|it| mesh_endpoint(it, self.options)).collect(),
         }
     }
@@ -183,7 +183,7 @@ impl<'a> PortRoute<'a> {
                 || registration(proxy).is_some_and(|instance| target.subset.includes(&instance))
         });
         let mut candidates: Candidates = Candidates {
-            are_terminating: selected.are_terminating,
+            are_last_resort: selected.are_last_resort,
             examined: self.backend_count(),
             ..Candidates::default()
         };

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, iter, time::Duration};
 use lictor_api::{
     mesh::v1::{self, load_balancer::Policy},
     names::fold,
+    peer_name,
     types::config_entry::{
         ChainOverrides, GLOBAL, InvalidEntry, LoadBalancer, ProxyDefaults, ResolverSubset,
         ServiceResolver,
@@ -18,6 +19,7 @@ use super::shared_list::SharedList;
 use crate::{
     chain::{self, CompiledChain, DEFAULT_CONNECT_TIMEOUT, Location, Node, Target},
     mesh_gateway::target_mode,
+    peering::PeerService,
     remote::RemoteKey,
     routing,
 };
@@ -40,6 +42,8 @@ pub(super) struct ChainContext<'a> {
 pub(super) struct ChainOptions<'a> {
     /// The datacenter in which the chain starts. Empty for the proxy's own.
     pub(super) datacenter: &'a str,
+    /// If not empty, the service is in this peer, and no local config entry applies to it.
+    pub(super) peer: &'a str,
     /// If not empty, overrides the protocol of the service.
     pub(super) protocol: &'a str,
     /// If set, overrides the mode of each target.
@@ -79,22 +83,38 @@ pub(super) struct UpstreamTarget {
     pub(super) subset: ResolverSubset,
     /// Set for a target in another datacenter.
     pub(super) remote: Option<RemoteKey>,
-    /// Whether the target is in a peer, which no proxy can reach.
-    pub(super) is_in_peer: bool,
-    /// Applies only to a target in another datacenter.
+    pub(super) peer: Option<PeerService>,
+    /// Applies only to a target in another datacenter or in a peer.
     pub(super) gateway_mode: MeshGatewayMode,
 }
 
 impl UpstreamChain {
-    /// Compiles the chain of `service`. A non-empty `protocol` overrides that of the service.
-    pub(super) fn compile(context: ChainContext<'_>, service: &str, protocol: &str) -> Self {
-        let mut chain = Self::compile_routes_and_targets(context, service, protocol);
+    /// Compiles the chain of `service`, which is in `peer` unless that is empty. A non-empty
+    /// `protocol` overrides that of the service.
+    pub(super) fn compile(
+        context: ChainContext<'_>,
+        peer: &str,
+        service: &str,
+        protocol: &str,
+    ) -> Self {
+        let mut chain = match peer {
+            "" => Self::compile_routes_and_targets(context, service, protocol),
+            peer => Self::in_peer(context, peer, service, protocol),
+        };
         let resolvers = iter::once(&mut chain.own).chain(chain.others.values_mut());
-        for target in resolvers.flat_map(|it| &mut it.targets).filter(|it| it.remote.is_some()) {
-            target.gateway_mode =
-                target_mode(context.entries, &target.service, context.gateway_mode);
+        for target in resolvers.flat_map(|it| &mut it.targets).filter(|it| !it.is_local()) {
+            let name =
+                peer_name::join(target.peer.as_ref().map_or("", |it| &it.peer), &target.service);
+            target.gateway_mode = target_mode(context.entries, &name, context.gateway_mode);
         }
         chain
+    }
+
+    fn in_peer(context: ChainContext<'_>, peer: &str, service: &str, protocol: &str) -> Self {
+        let mut own = UpstreamResolver::for_all_instances(service, None);
+        own.targets[0].peer = Some(PeerService::new(peer, service));
+        let route = routing::route_to_service(service, protocol).filter(|_| context.supports_http);
+        Self { routes: Vec::from_iter(route).into(), ..Self::tcp(own) }
     }
 
     fn compile_routes_and_targets(
@@ -132,10 +152,14 @@ impl UpstreamChain {
         iter::once(&self.own).chain(self.others.values())
     }
 
-    /// Returns the services of all targets that a proxy can reach.
+    /// Returns the services of all targets, except those in peers.
     pub(super) fn target_services(&self) -> impl Iterator<Item = &str> {
         let targets = self.resolvers().flat_map(|it| &it.targets);
-        targets.filter(|target| !target.is_in_peer).map(|target| target.service.as_str())
+        targets.filter(|target| target.peer.is_none()).map(|target| target.service.as_str())
+    }
+
+    pub(super) fn peer_services(&self) -> impl Iterator<Item = &PeerService> {
+        self.resolvers().flat_map(|it| &it.targets).filter_map(|target| target.peer.as_ref())
     }
 
     /// Returns the targets in other datacenters, and the mesh gateways that lead to them.
@@ -152,8 +176,7 @@ impl UpstreamChain {
     /// Returns a TCP chain that never leaves `service`. Only the default subset and its settings
     /// remain.
     pub(super) fn confined_to(&self, service: &str) -> Self {
-        let is_local = |target: &&UpstreamTarget| target.remote.is_none() && !target.is_in_peer;
-        let primary = self.own.targets.first().filter(is_local).filter(|it| it.service == service);
+        let primary = self.own.targets.first().filter(|it| it.is_local() && it.service == service);
         Self::tcp(match primary {
             Some(primary) => {
                 UpstreamResolver { targets: vec![primary.clone()], ..self.own.clone() }
@@ -251,7 +274,7 @@ impl UpstreamResolver {
         Self {
             id: primary.id.clone(),
             targets: targets.collect(),
-            rejection: routing::unsupported_peer(primary),
+            rejection: None,
             connect_timeout: any_resolver.map(|_| timeout.unwrap_or(DEFAULT_CONNECT_TIMEOUT.0)),
             load_balancer: entry.and_then(|it| it.load_balancer.as_ref()).map(convert_balancer),
             prioritizes_locality: prioritizes_locality(entries, entry),
@@ -266,9 +289,13 @@ impl UpstreamTarget {
             subset_name: String::new(),
             subset: ResolverSubset::default(),
             remote: remote_datacenter.map(|datacenter| RemoteKey::new(datacenter, service)),
-            is_in_peer: false,
+            peer: None,
             gateway_mode: MeshGatewayMode::None,
         }
+    }
+
+    fn is_local(&self) -> bool {
+        self.remote.is_none() && self.peer.is_none()
     }
 
     fn from_target(target: &Target, own_datacenter: &str) -> Self {
@@ -276,7 +303,8 @@ impl UpstreamTarget {
         Self {
             subset_name: target.service_subset.clone(),
             subset: target.subset.clone(),
-            is_in_peer: target.datacenter.is_none(),
+            peer: (!target.peer.is_empty())
+                .then(|| PeerService::new(&target.peer, &target.service)),
             ..Self::all_instances(&target.service, remote_datacenter)
         }
     }

@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, time::Duration};
 
 use lictor_api::{
     GoDuration,
-    names::fold,
     proxy_config::{blocks, find_value_problem},
     types::config_entry::{self, ServiceDefaults, UpstreamLimits},
     upstream::MeshGatewayMode,
@@ -17,7 +16,7 @@ use super::{
     settings::{find_json_field, number},
 };
 
-use crate::mesh_gateway::caller_mode;
+use crate::mesh_gateway::{caller_mode, is_override_for};
 
 /// The settings that apply to all clusters of one upstream.
 pub(super) struct UpstreamSettings {
@@ -44,10 +43,9 @@ impl UpstreamSettings {
         own: Option<&BTreeMap<String, Value>>,
         defaults: Option<&ServiceDefaults>,
     ) -> Self {
-        let name = fold(service);
         let config = defaults.and_then(|defaults| defaults.upstream_config.as_ref());
         let mut overrides = config.into_iter().flat_map(|config| &config.overrides);
-        let overridden = overrides.find(|entry| fold(&entry.name) == name);
+        let overridden = overrides.find(|entry| is_override_for(entry, service));
         let central =
             || overridden.into_iter().chain(config.and_then(|config| config.defaults.as_ref()));
         let own = |key: &str| {

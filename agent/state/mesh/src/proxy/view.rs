@@ -4,6 +4,7 @@
 //! endpoints of a target are selected again only if one of its instances has changed.
 
 mod gateways;
+mod peers;
 mod prepared_query;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -23,6 +24,7 @@ use lictor_core::{
             links::{ALL_SERVICES, Link},
             mesh::Mesh,
         },
+        peering::Peerings,
         service_route::StoredRoute,
     },
 };
@@ -62,10 +64,12 @@ pub(super) struct MeshView {
     /// Includes the targets of all chains that the view resolves.
     pub(super) mesh: Mesh,
     pub(super) remote: Arc<RemoteMesh>,
+    pub(super) peerings: Peerings,
     pub(super) trust_domain: String,
     pub(super) datacenter: String,
     pub(super) supports_http: bool,
     pub(super) supports_sni: bool,
+    supports_peering: bool,
     /// The mode in the proxy's registration.
     gateway_mode: Option<MeshGatewayMode>,
     pub(super) locality: Option<Locality>,
@@ -92,10 +96,12 @@ impl MeshView {
             entries: state.config_entries.clone(),
             mesh: state.catalog.mesh(None),
             remote: options.remote.cloned().unwrap_or_default(),
+            peerings: state.peerings.clone(),
             trust_domain,
             datacenter: options.datacenter.to_owned(),
             supports_http: options.supports_http,
             supports_sni: options.supports_sni,
+            supports_peering: options.supports_peering,
             gateway_mode,
             locality,
             viewer: options.viewer.and_then(restricted),
@@ -111,6 +117,7 @@ impl MeshView {
             && self.locality == other.locality
             && self.supports_http == other.supports_http
             && self.supports_sni == other.supports_sni
+            && self.supports_peering == other.supports_peering
             && self.gateway_mode == other.gateway_mode
     }
 
@@ -128,7 +135,7 @@ impl MeshView {
     /// Returns the options for a chain that starts in the proxy's datacenter.
     pub(super) fn chain_options<'s>(&self, settings: &'s UpstreamSettings) -> ChainOptions<'s> {
         let gateway_mode = self.gateway_mode.or(settings.gateway_mode);
-        ChainOptions { datacenter: "", protocol: settings.protocol(), gateway_mode }
+        ChainOptions { datacenter: "", peer: "", protocol: settings.protocol(), gateway_mode }
     }
 
     /// Returns the terminating gateways of a target's service, in the target's datacenter.
@@ -137,7 +144,7 @@ impl MeshView {
             Some(key) => self.remote.link(key),
             None => self.mesh.link(&service_key(target.service)),
         };
-        link.filter(|_| target.service != ALL_SERVICES)
+        link.filter(|_| target.service != ALL_SERVICES && target.peer.is_none())
     }
 
     pub(super) fn visible_instances(
@@ -154,8 +161,10 @@ impl MeshView {
     ) -> impl Iterator<Item = Instance<'_>> + use<'_> {
         let remote = target.remote.map(|key| self.remote.endpoints(key));
         let local: Vec<_> = match remote {
-            Some(_) => Vec::new(),
-            None => self.mesh.endpoints(&service_key(target.service)).collect(),
+            None if target.peer.is_none() => {
+                self.mesh.endpoints(&service_key(target.service)).collect()
+            }
+            _ => Vec::new(),
         };
         local.into_iter().chain(remote.into_iter().flatten())
     }
@@ -259,7 +268,8 @@ impl MeshView {
     }
 
     fn authorize_target(&self, target: &TargetSelector<'_>) -> Result<(), String> {
-        if self.viewer.is_none() {
+        // The `service:write` of any proxy's token also grants reading the imports.
+        if self.viewer.is_none() || target.peer.is_some() {
             return Ok(());
         }
         let name = self.link(target).map_or(target.service, |link| &link.name);
@@ -270,6 +280,7 @@ impl MeshView {
         TargetKey {
             service: service_key(target.service),
             remote_datacenter: target.remote.map(|key| key.datacenter.clone()),
+            peer: target.peer.map(|key| key.peer.clone()),
             subset_name: target.subset_name.to_owned(),
             supports_sni: self.supports_sni,
             filter: target.definition.filter.clone(),
@@ -281,6 +292,9 @@ impl MeshView {
 
     /// Returns the healthy instances and terminating gateways of a target that the viewer may see.
     pub(super) fn find_candidates(&self, target: &TargetSelector<'_>) -> SharedCandidates {
+        if let Some(service) = target.peer {
+            return self.find_in_peer(target, service);
+        }
         let key = self.target_key(target);
         let endpoints_index = match target.remote {
             Some(remote) => self.remote.version(remote),
@@ -344,22 +358,23 @@ impl MeshView {
     }
 
     fn chain_inputs(&self, chain: &Arc<SharedChain>) -> UpstreamInputs {
-        UpstreamInputs {
-            chain: Some(Identity::of(chain)),
-            ..self.inputs(&chain.services, &chain.remote_services)
-        }
+        let mut inputs = self.inputs(&chain.services, &chain.remote_services);
+        inputs.endpoints_indexes.extend(chain.peer_services.iter().map(|it| self.peer_version(it)));
+        UpstreamInputs { chain: Some(Identity::of(chain)), ..inputs }
     }
 
     fn chain_key(&self, service: &str, options: ChainOptions<'_>) -> ChainKey {
-        let ChainOptions { datacenter, protocol, gateway_mode } = options;
+        let ChainOptions { datacenter, peer, protocol, gateway_mode } = options;
         let is_remote = is_other_datacenter(datacenter, &self.datacenter);
         ChainKey {
             service: service_key(service),
             datacenter: if is_remote { fold(datacenter).into_owned() } else { String::new() },
+            peer: peer.to_owned(),
             protocol: protocol.to_owned(),
             gateway_mode,
             supports_http: self.supports_http,
             supports_sni: self.supports_sni,
+            supports_peering: self.supports_peering,
         }
     }
 
@@ -383,12 +398,14 @@ impl MeshView {
             supports_http: key.supports_http,
             gateway_mode: key.gateway_mode,
         };
-        let chain = UpstreamChain::compile(context, key.service.as_str(), &key.protocol);
+        let chain = UpstreamChain::compile(context, &key.peer, key.service.as_str(), &key.protocol);
         let mut services = BTreeSet::from([key.service.clone()]);
         add_chain_targets(&self.entries, &mut services);
         let remote_services = BTreeSet::from_iter(chain.remote_services());
         let gateways = remote_services.iter().find(|key| key.service.as_str() == ALL_SERVICES);
         services.extend(gateways.map(|key| key.service.clone()));
+        let peer_services = Vec::from_iter(BTreeSet::from_iter(chain.peer_services().cloned()));
+        services.extend(peer_services.iter().map(|key| key.service.clone()));
         let services = Vec::from_iter(services);
         let entries = self.chain_entries(&key, &services);
         let bytes = route_bytes(&chain.routes)
@@ -397,8 +414,9 @@ impl MeshView {
         let uses_locality = chain.resolvers().any(|resolver| resolver.prioritizes_locality);
         let shared = SharedChain {
             route_bytes: chain.routes.iter().map(|route| route.encoded_len()).sum(),
-            is_configured: has_chain(&self.entries, key.service.as_str()),
+            is_configured: key.peer.is_empty() && has_chain(&self.entries, key.service.as_str()),
             remote_services: Vec::from_iter(remote_services),
+            peer_services,
             uses_locality,
             key,
             chain,

@@ -3,20 +3,27 @@
 use lictor_api::mesh::v1;
 
 use super::duration::saturating_millis;
-use crate::proxy::{ExposedPath, InboundListener, LinkedService, Pod, Policy, RequestHandling};
+use crate::proxy::{
+    ExposedPath, InboundListener, LinkedService, Pod, Policy, RequestHandling, Rule,
+};
 
 pub fn intentions(policy: &Policy) -> v1::Intentions {
-    let list = policy.rules.iter().map(|rule| v1::Intention {
-        source: rule.source.clone(),
-        allow: rule.allow,
-        precedence: rule.precedence,
-        http: rule.http.clone(),
+    let peers = policy.peers.iter().map(|peer| v1::PeerIntentions {
+        roots: Some(peer.roots.clone()),
+        default_allow: peer.default_allow,
+        list: peer.rules.iter().map(intention).collect(),
     });
     v1::Intentions {
         default_allow: policy.default_allow,
-        list: list.collect(),
+        list: policy.rules.iter().map(intention).collect(),
         jwt_providers: policy.jwt_providers.clone(),
+        peers: peers.collect(),
     }
+}
+
+fn intention(rule: &Rule) -> v1::Intention {
+    let Rule { source, allow, precedence, http, .. } = rule.clone();
+    v1::Intention { source, allow, precedence, http }
 }
 
 /// Returns the fields of the proxy message that describe the inbound listener and HTTP handling.

@@ -112,7 +112,7 @@ pub(super) fn cluster_message(id: String, upstream: &Upstream, cluster: &Cluster
 fn endpoint_message(endpoint: Endpoint) -> v1::Endpoint {
     let Endpoint { address, port, spiffe_id, node, weight, pod, is_plaintext, gateway } = endpoint;
     let pod = pod.map(|pod| pod_endpoint_message(*pod));
-    let GatewayHop { name: gateway, server_name, backend_count, backend_hash } =
+    let GatewayHop { name: gateway, server_name, backend_count, backend_hash, other_spiffe_ids } =
         gateway.map(|hop| *hop).unwrap_or_default();
     let port = port.into();
     v1::Endpoint {
@@ -127,6 +127,7 @@ fn endpoint_message(endpoint: Endpoint) -> v1::Endpoint {
         gateway,
         backend_count,
         backend_hash,
+        other_spiffe_ids: other_spiffe_ids.to_vec(),
     }
 }
 

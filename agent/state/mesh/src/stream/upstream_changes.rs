@@ -11,8 +11,9 @@ use prost::{
     encoding::{WireType, encode_key, encode_varint},
 };
 
-use super::outbound::{
-    cluster_id, cluster_message, encode_endpoints, routing_message, upstream_message,
+use super::{
+    called_peers::CalledPeers,
+    outbound::{cluster_id, cluster_message, encode_endpoints, routing_message, upstream_message},
 };
 use crate::proxy::{
     Cluster, CompileCache, Encoding, Endpoint, ResolvedUpstream, Role, Upstream, UpstreamHashes,
@@ -44,6 +45,7 @@ pub(super) struct Update<'a> {
     /// The fields that are not in `encoded`.
     pub(super) response: v1::WatchResponse,
     pub(super) encoded: Vec<u8>,
+    pub(super) called_peers: &'a mut CalledPeers,
 }
 
 impl SentUpstreams {
@@ -140,6 +142,7 @@ impl Update<'_> {
     }
 
     fn add_cluster(&mut self, field: u32, message: &v1::Upstream, cluster: &Cluster) {
+        self.called_peers.add(cluster);
         let [primary, backup] =
             [(&cluster.endpoints, Role::Primary), (&cluster.backup_endpoints, Role::Backup)].map(
                 |(list, role)| {

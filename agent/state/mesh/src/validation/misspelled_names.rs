@@ -8,6 +8,7 @@ use lictor_api::{
     contract::SIDECAR_PROXY_SUFFIX,
     names::fold,
     namespace::{self, Pattern},
+    peer_name,
     similar::most_similar,
     types::config_entry::{
         ConfigEntry, IntentionAction, SERVICE_DEFAULTS, ServiceIntentions, TerminatingGateway,
@@ -25,7 +26,8 @@ pub(super) fn misspelled_names(
     inspection: Inspection<'_>,
     intentions: &ServiceIntentions,
 ) -> Vec<String> {
-    let sources = intentions.sources.iter().map(|source| {
+    let local = intentions.sources.iter().filter(|it| peer_name::split(&it.name).0.is_empty());
+    let sources = local.map(|source| {
         let is_deny = source.action == Some(IntentionAction::Deny);
         let effect = if is_deny { "its deny blocks" } else { "its intention affects" };
         ("source", source.name.as_str(), effect)

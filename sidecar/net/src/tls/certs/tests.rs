@@ -31,7 +31,7 @@ async fn negotiates_post_quantum_without_extra_round_trip() {
         (true, false, NamedGroup::X25519),
         (false, true, NamedGroup::X25519),
     ] {
-        let connector = TlsConnector::from(sidecar(client).client(&id));
+        let connector = TlsConnector::from(sidecar(client).client(&id, &[]));
         let acceptor = TlsAcceptor::from(sidecar(server).server(None));
         let (here, there) = tokio::io::duplex(16 * 1024);
         let connect = connector.connect(Ipv4Addr::LOCALHOST.into(), here);

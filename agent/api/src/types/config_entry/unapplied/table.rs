@@ -1,8 +1,8 @@
 //! The list of config entry kinds and fields that have no effect on traffic.
 
 use crate::types::config_entry::{
-    ConfigEntry, FailoverTarget, JwksCluster, JwtProvider, MeshConfig, ProxyDefaults,
-    ServiceDefaults, ServiceResolver, UpstreamSettings,
+    ConfigEntry, JwksCluster, JwtProvider, MeshConfig, ProxyDefaults, ServiceDefaults,
+    UpstreamSettings,
     schema::{Schema, is_empty},
 };
 
@@ -34,7 +34,6 @@ pub(super) enum Setting {
     Service(&'static str, fn(&ServiceDefaults) -> bool),
     Proxy(&'static str, fn(&ProxyDefaults) -> bool),
     Mesh(&'static str, fn(&MeshConfig) -> bool),
-    Resolver(&'static str, fn(&ServiceResolver) -> bool),
     Jwt(&'static str, fn(&JwtProvider) -> bool),
     /// A field below `UpstreamConfig.Defaults` in `service-defaults`.
     Defaults(UpstreamSetting),
@@ -44,7 +43,7 @@ pub(super) enum Setting {
 
 type UpstreamSetting = (&'static str, fn(&UpstreamSettings) -> bool);
 
-use Setting::{Defaults, Jwt, Mesh, Overrides, Proxy, Resolver, Service};
+use Setting::{Defaults, Jwt, Mesh, Overrides, Proxy, Service};
 
 const BALANCE: UpstreamSetting =
     ("BalanceOutboundConnections", |u| is_set(&u.balance_outbound_connections));
@@ -58,7 +57,6 @@ const PEER: UpstreamSetting = ("Peer", |u| is_set(&u.peer));
 const CA_PROVIDER_PATH: &str =
     "JSONWebKeySet.Remote.JWKSCluster.TLSCertificates.CaCertificateProviderInstance";
 
-const NO_PEERING: &str = "mesh calls and gateways do not cross peerings";
 const NO_ENVOY: &str = "neither lictor's sidecar nor Envoy receives such settings";
 
 /// Declares that the given config entry fields have no effect.
@@ -68,13 +66,6 @@ const fn fields(settings: &'static [Setting], consequence: &'static str) -> Limi
 
 /// All config entry kinds and fields that servers store but that have no effect on traffic.
 pub(super) const TABLE: &[Limitation] = &[
-    fields(
-        &[
-            Resolver("Redirect.Peer", |e| e.redirect.iter().any(|r| is_set(&r.peer))),
-            Resolver("Failover.Targets.Peer", |e| failover_targets(e).any(|t| is_set(&t.peer))),
-        ],
-        NO_PEERING,
-    ),
     fields(
         &[
             Jwt("JSONWebKeySet.Remote.JWKSCluster.DiscoveryType", |e| {
@@ -123,7 +114,7 @@ pub(super) const TABLE: &[Limitation] = &[
         &[Defaults(CHECK_INTERVAL), Overrides(CHECK_INTERVAL)],
         "sidecars count failures as they happen",
     ),
-    fields(&[Defaults(PEER), Overrides(PEER)], NO_PEERING),
+    fields(&[Defaults(PEER)], "the defaults apply to all upstreams"),
     fields(
         &[
             Proxy("AccessLogs.DisableListenerLogs", |e| e.access_logs.disable_listener_logs),
@@ -137,7 +128,7 @@ pub(super) const TABLE: &[Limitation] = &[
     Limitation { scope: Scope::UnknownProxyConfig, consequence: "sidecars ignore unknown keys" },
     Limitation { scope: Scope::EnvoyOnlyConfig, consequence: "lictor's sidecar ignores such keys" },
     fields(&[Mesh("TLS", |e| is_set(&e.tls))], "sidecars always use TLS 1.3"),
-    fields(&[Mesh("Peering", |e| is_set(&e.peering))], NO_PEERING),
+    fields(&[Mesh("Peering", |e| is_set(&e.peering))], "the servers of peers connect directly"),
     fields(&[Mesh("ValidateClusters", |e| e.validate_clusters)], NO_ENVOY),
 ];
 
@@ -150,10 +141,6 @@ fn is_strict(mutual_tls_mode: &str) -> bool {
     matches!(mutual_tls_mode, "" | "strict")
 }
 
-fn failover_targets(resolver: &ServiceResolver) -> impl Iterator<Item = &FailoverTarget> {
-    resolver.failover.values().flat_map(|failover| &failover.targets)
-}
-
 fn jwks_cluster(provider: &JwtProvider) -> Option<&JwksCluster> {
     provider.key_set.as_ref()?.remote.as_ref()?.cluster.as_ref()
 }
@@ -161,11 +148,7 @@ fn jwks_cluster(provider: &JwtProvider) -> Option<&JwksCluster> {
 impl Setting {
     pub(super) fn path(&self) -> String {
         match self {
-            Service(path, _)
-            | Proxy(path, _)
-            | Mesh(path, _)
-            | Resolver(path, _)
-            | Jwt(path, _) => (*path).to_owned(),
+            Service(path, _) | Proxy(path, _) | Mesh(path, _) | Jwt(path, _) => (*path).to_owned(),
             Defaults((path, _)) => format!("UpstreamConfig.Defaults.{path}"),
             Overrides((path, _)) => format!("UpstreamConfig.Overrides.{path}"),
         }
@@ -176,7 +159,6 @@ impl Setting {
             (Service(_, test), ConfigEntry::ServiceDefaults(entry)) => test(entry),
             (Proxy(_, test), ConfigEntry::ProxyDefaults(entry)) => test(entry),
             (Mesh(_, test), ConfigEntry::MeshConfig(entry)) => test(entry),
-            (Resolver(_, test), ConfigEntry::ServiceResolver(entry)) => test(entry),
             (Jwt(_, test), ConfigEntry::JwtProvider(entry)) => test(entry),
             (Defaults((_, test)), ConfigEntry::ServiceDefaults(entry)) => {
                 entry.upstream_config.iter().flat_map(|config| &config.defaults).any(test)

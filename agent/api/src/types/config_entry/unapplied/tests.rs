@@ -5,7 +5,7 @@ use super::{
         JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_RESOLVER,
         kinds::{self as schema, Field, Type},
     },
-    table::Setting::{Jwt, Mesh, Proxy, Resolver},
+    table::Setting::{Jwt, Mesh, Proxy},
     *,
 };
 
@@ -119,7 +119,6 @@ fn every_field_is_either_applied_or_in_the_table() {
     let claim = |setting: &Setting| match setting {
         Proxy(..) => format!("{PROXY_DEFAULTS}.{}", setting.path()),
         Mesh(..) => format!("{MESH}.{}", setting.path()),
-        Resolver(..) => format!("{SERVICE_RESOLVER}.{}", setting.path()),
         Jwt(..) => format!("{JWT_PROVIDER}.{}", setting.path()),
         _ => format!("{SERVICE_DEFAULTS}.{}", setting.path()),
     };
@@ -198,12 +197,12 @@ fn permissive_mode_warns_unless_it_comes_from_a_custom_resource() {
 }
 
 #[test]
-fn only_resolver_targets_in_peers_get_a_warning() {
+fn resolver_targets_in_datacenters_and_peers_are_applied() {
     let targets = json!([{"Datacenter": "dc2"}, {"Service": "web", "Peer": "east"}]);
     let failover = json!({"*": {"Targets": targets}});
     assert_eq!(
-        warning(json!({"Kind": "service-resolver", "Name": "web", "Failover": failover})),
-        "Failover.Targets.Peer is stored but not applied: mesh calls and gateways do not cross peerings"
+        unapplied(json!({"Kind": "service-resolver", "Name": "web", "Failover": failover})),
+        None
     );
 }
 

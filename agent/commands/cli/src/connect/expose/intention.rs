@@ -45,7 +45,7 @@ pub(super) async fn allow(client: &Client, gateway: &str, service: &str) -> anyh
 
 /// `intentions` are those whose destination matches `service`.
 fn decide<'a>(intentions: &'a [Intention], gateway: &str, service: &str) -> Decision<'a> {
-    let matching = intentions.iter().filter(|it| Pattern::parse(&it.source_name).matches(gateway));
+    let matching = intentions.iter().filter(|it| Pattern::parse(&it.source()).matches(gateway));
     let Some(applied) = matching.max_by_key(|it| it.precedence) else { return Decision::Create };
     let is_between = |source: &str, destination: &str| {
         applied.source_name.eq_ignore_ascii_case(source)

@@ -76,6 +76,7 @@ fn healthy_facts() -> DoctorFacts {
         rebuild: Ok(None),
         security: Ok(None),
         peerings: Ok(None),
+        peer_calls: Ok(None),
         webhook: None,
         elsewhere: None,
         now: NOW,

@@ -18,13 +18,14 @@ use crate::{
         gateway::describe_command,
         reported_line, shell_quote,
         traffic::{
-            TRAFFIC, describe_errors, describe_subset, dialed_service, is_application_error,
-            last_failure_age,
+            TRAFFIC, describe_errors, describe_subset, dialed_service, explained_name,
+            is_application_error, last_failure_age,
         },
     },
     explain::{
         facts::{CatalogEntries, ConnectionFailure, ExplainFacts, host},
         hops::{failure_advice, link_finding, newest_failure},
+        peers,
         remote::in_datacenter,
         routing::all_splits,
     },
@@ -82,7 +83,10 @@ fn reported_error<'a>(
         if failure.is_inbound() {
             return failure.service.eq_ignore_ascii_case(&row.destination)
                 && row.destination_datacenter.is_empty()
-                && failure.is_from(&row.source);
+                && facts.is_failure_from(
+                    failure,
+                    &explained_name(&row.source, &row.source_datacenter),
+                );
         }
         let service = facts.resolve_upstream(&failure.service);
         let is_named = |name: &str| {
@@ -110,7 +114,7 @@ fn find_target<'a>(facts: &'a ExplainFacts, row: &TrafficRow) -> Option<&'a Expl
     let splits = facts.explanation().into_iter().flat_map(all_splits);
     splits.flat_map(|split| &split.targets).find(|target| {
         target.service.eq_ignore_ascii_case(&row.destination)
-            && target.datacenter.eq_ignore_ascii_case(&row.destination_datacenter)
+            && target.location().eq_ignore_ascii_case(&row.destination_datacenter)
             && (row.subset.is_empty() || target.subset == row.subset)
     })
 }
@@ -270,6 +274,7 @@ fn next_step(facts: &ExplainFacts, row: &TrafficRow, reason: &str, cause: Failur
     let (service, target) = (&row.destination, describe_subset(&row.destination, &row.subset));
     let advice = outside_mesh_advice(row, reason)
         .or_else(|| gateway_advice(facts, row, reason))
+        .or_else(|| peers::failure_advice(row, reason))
         .or_else(|| envoy_advice(facts, row, reason))
         .or_else(|| family_advice(facts, row, reason));
     if let Some(advice) = advice {

@@ -13,6 +13,7 @@ use lictor_api::{
         },
         explain::{
             DIRECT_PARAMETER, ExplainedTarget, RouteExplanation, UPSTREAM_DATACENTER_PARAMETER,
+            UPSTREAM_PEER_PARAMETER,
         },
         prepared_query::PreparedQuery,
     },
@@ -82,12 +83,16 @@ pub(crate) async fn explain_traffic(cx: Context, request: Request) -> Result<Res
     let (meta, state) = cx.read(&request, topics, |state| Box::new(State::clone(state))).await?;
     cx.authorize(&Access::read_service(&service))?;
     cx.agent.require_rebuilt(&state)?;
+    let peer = request.param(UPSTREAM_PEER_PARAMETER).unwrap_or_default();
     let resolution = match (&prepared, request.param(UPSTREAM_DATACENTER_PARAMETER)) {
         (Some((name, query)), _) => Resolution::PreparedQuery { name, query: &query.service },
-        _ if request.has(DIRECT_PARAMETER) => {
+        _ if request.has(DIRECT_PARAMETER)
+            || !lictor_api::peer_name::split(&source).0.is_empty() =>
+        {
             cx.agent.require_intentions(&state)?;
             Resolution::Direct
         }
+        _ if !peer.is_empty() => Resolution::InPeer(peer),
         (None, Some(datacenter)) if !datacenter.is_empty() => Resolution::ChainIn(datacenter),
         (None, _) => Resolution::Chain,
     };

@@ -14,7 +14,7 @@ use http::request::Parts;
 use lictor_api::{
     ServiceName,
     names::{ANY, fold},
-    namespace,
+    namespace, peer_name,
     query::QueryMeta,
     types::{
         config_entry::{
@@ -105,7 +105,8 @@ pub(crate) async fn put_exact(cx: Context, request: Request) -> Result<Response,
     if !wanted.meta.is_empty() {
         return Err(HttpError::IntentionMeta);
     }
-    let wanted = Intention { source_name: source, destination_name: destination, ..wanted };
+    let source_name = with_peer(&wanted.source_peer, source);
+    let wanted = Intention { source_name, destination_name: destination, ..wanted };
     let response = Response::json(&true)?;
     upsert(&cx, wanted, response).await
 }
@@ -231,7 +232,7 @@ pub(crate) async fn put_by_id(cx: Context, request: Request) -> Result<Response,
 /// `DELETE /v1/connect/intentions/:id`.
 pub(crate) async fn delete_by_id(cx: Context, request: Request) -> Result<Response, HttpError> {
     let old = require_intention(&cx, intention_id_in_path(&request)?).await?;
-    delete(&cx, &old.source_name, &fold(&old.destination_name)).await?;
+    delete(&cx, &old.source(), &fold(&old.destination_name)).await?;
     Response::json(&true)
 }
 
@@ -276,7 +277,10 @@ fn decode(cx: &Context, request: &Request) -> Result<Intention, HttpError> {
         _ => service_name(cx, parameter, &format!("{namespace}/{name}")),
     };
     Ok(Intention {
-        source_name: name("source", &given.source_ns, &given.source_name)?,
+        source_name: with_peer(
+            &given.source_peer,
+            name("source", &given.source_ns, &given.source_name)?,
+        ),
         destination_name: name("destination", &given.destination_ns, &given.destination_name)?,
         ..given
     })
@@ -290,6 +294,7 @@ async fn upsert(
 ) -> Result<Response, HttpError> {
     let source = SourceIntention {
         name: fold(&wanted.source_name).into_owned(),
+        peer: String::new(),
         action: wanted.action,
         permissions: read_permissions(wanted.permissions)?,
         precedence: 0,
@@ -356,6 +361,14 @@ async fn delete(cx: &Context, source: &str, destination: &str) -> Result<(), Htt
     }
 }
 
+/// Adds the `SourcePeer` of a request to a source that names no peer itself.
+fn with_peer(peer: &str, source: String) -> String {
+    match peer_name::split(&source).0 {
+        "" => peer_name::join(peer, &source).into_owned(),
+        _ => source,
+    }
+}
+
 async fn require_intention(cx: &Context, id: &str) -> Result<Intention, HttpError> {
     intention::by_id(&*cx.current().await?, id).ok_or(HttpError::NoIntention)
 }
@@ -393,6 +406,13 @@ pub(super) fn service_name(
     parameter: &'static str,
     text: &str,
 ) -> Result<String, HttpError> {
+    let (peer, name) = peer_name::split(text);
+    if !peer.is_empty() && parameter != "destination" {
+        // The claims of this cluster say nothing about a peer's namespaces.
+        let name =
+            name.split_once('/').map_or(name.into(), |(space, it)| namespace::qualify(it, space));
+        return Ok(peer_name::join(peer, &name).into_owned());
+    }
     let labeled = split_namespace_label(text).map(|(name, namespace)| vec![namespace, name]);
     let found = match labeled.unwrap_or_else(|| text.split('/').collect())[..] {
         [name] => Some(name.to_owned()),

@@ -93,6 +93,12 @@ impl Imports {
         self.resources.get(&Folded::from_mixed_case(name)).map(|it| &**it)
     }
 
+    /// Returns the index of the last change to the instances or the mesh endpoints of a service.
+    pub fn service_index(&self, service: &Folded<ServiceName>) -> u64 {
+        let topics = [Topic::Service(service.clone()), Topic::Connect(service.clone())];
+        topics.iter().map(|it| self.catalog.topic_index(it)).max().unwrap_or_default()
+    }
+
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -111,6 +117,10 @@ impl Imports {
         self.index = change.index;
         for topic in touched.topics() {
             change.touch(Topic::imported(peer, topic.clone()));
+            // Proxies watch the name of a target, wherever its instances are.
+            if let Topic::Service(name) | Topic::Connect(name) = topic {
+                change.touched.touch(Topic::Connect(name.clone()));
+            }
         }
     }
 
@@ -126,6 +136,9 @@ impl Imports {
             let removed = instances.map(|it| (it.node.name.clone(), it.service.id.clone()));
             let removed = removed.collect();
             self.apply(change, peer, ResourceChange { name, removed, ..<_>::default() });
+        }
+        for name in names.symmetric_difference(&self.names) {
+            change.touch(Topic::Connect(Folded::from_mixed_case(name)));
         }
         self.names = Arc::new(names);
     }

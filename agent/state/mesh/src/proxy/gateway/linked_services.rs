@@ -81,7 +81,7 @@ pub(super) fn compile(
                 return Err(OLD_GATEWAY.to_owned());
             }
             served += 1;
-            Ok(compile_settings(state, topics, name, tls, listing, options.admits_by_default()))
+            Ok(compile_settings(state, topics, name, tls, listing, options))
         });
         services.push(LinkedService { name: name.to_owned(), settings });
     }
@@ -135,14 +135,20 @@ fn compile_settings(
     service: &str,
     tls: Option<v1::OriginTls>,
     listing: &config_entry::LinkedService,
-    default_allow: bool,
+    options: CompileOptions<'_>,
 ) -> LinkSettings {
     let entries = &state.config_entries;
     topics.add(Topic::config_entry(SERVICE_DEFAULTS, service));
     let config = central::merged_config(entries, service, None);
     let config = OpaqueConfig(&config);
     LinkSettings {
-        policy: Policy::compile(state, topics, service, default_allow),
+        policy: Policy::compile(
+            state,
+            topics,
+            options.datacenter,
+            service,
+            options.admits_by_default(),
+        ),
         request_handling: RequestHandling::compile(entries, topics, service, None, &[])
             .with_profile(state),
         max_connections: config.number("max_inbound_connections").unwrap_or_default(),

@@ -12,14 +12,18 @@ use lictor_api::{
     mesh::v1,
     types::{
         catalog::NodeService,
-        config_entry::{ResolverSubset, SERVICE_DEFAULTS, ServiceDefaults, ServiceResolver},
+        config_entry::{
+            EXPORTED_SERVICES, ResolverSubset, SERVICE_DEFAULTS, SERVICE_RESOLVER, ServiceDefaults,
+            ServiceResolver,
+        },
     },
 };
-use lictor_core::state::{Topic, WatchSet, catalog::links::Link};
+use lictor_core::state::{State, Topic, WatchSet, catalog::links::Link};
 
 use crate::{
     central,
     chain::{self, DEFAULT_CONNECT_TIMEOUT},
+    peering::{ExportTarget, exported},
     proxy::{
         config::{Cluster, Endpoint, Entrance, ResolvedUpstream, Upstream, Upstreams},
         endpoints::{TargetSelector, address_of, destination_addresses, is_visible},
@@ -32,7 +36,7 @@ use crate::{
     remote::RemoteKey,
     routing::{SubsetFilter, route_to_service, service_key},
     security::subset_share::SubsetShare,
-    server_name::{datacenter_pattern, destination_subset, server_name},
+    server_name::{datacenter_pattern, destination_subset, peer_server_name, server_name},
 };
 
 /// The service name in the logs and metrics of connections to another datacenter.
@@ -40,6 +44,7 @@ const REMOTE_GATEWAYS: &str = "mesh-gateway";
 
 /// Returns the backends of a terminating gateway.
 pub(super) fn of_linked_services(
+    state: &State,
     topics: &mut WatchSet,
     view: &MeshView,
     gateway: &NodeService,
@@ -65,12 +70,14 @@ pub(super) fn of_linked_services(
             add(&destination_subset(&address.address), vec![endpoint_at(address)]);
         }
     }
+    backends.add_exports(state, topics);
     backends.upstreams
 }
 
 /// Returns the backends of a mesh gateway, and the subscriptions to the gateways of other
 /// datacenters.
 pub(super) fn of_mesh(
+    state: &State,
     topics: &mut WatchSet,
     view: &MeshView,
     gateway: &NodeService,
@@ -87,6 +94,7 @@ pub(super) fn of_mesh(
             backends.add(name, service, "", view.resolve_passthrough(target))
         });
     }
+    backends.add_exports(state, topics);
     let datacenters = view.remote.gateway_datacenters();
     for RemoteKey { datacenter, .. } in &datacenters {
         let name = datacenter_pattern(datacenter, &view.trust_domain);
@@ -110,6 +118,35 @@ impl<'a> Backends<'a> {
         let config = central::merged_config(entries, name, Some(&gateway.proxy.config));
         let connect_timeout = OpaqueConfig(&config).milliseconds("connect_timeout_ms");
         Self { view, defaults: entries.find(name), connect_timeout, upstreams: Upstreams::new() }
+    }
+
+    /// Adds the names by which peers call the exported backends. A name proves nothing, because the
+    /// service's proxy authenticates the caller.
+    fn add_exports(&mut self, state: &State, topics: &mut WatchSet) {
+        if state.peerings.is_empty() {
+            return;
+        }
+        topics.add(Topic::ConfigKind(EXPORTED_SERVICES.into()));
+        topics.add(Topic::ConfigKind(SERVICE_RESOLVER.into()));
+        // A wildcard depends on the names of all services.
+        topics.add(Topic::Services);
+        let MeshView { entries, datacenter, trust_domain, .. } = self.view;
+        for export in exported(state) {
+            let backend = ExportTarget::find(entries, datacenter, &export.service).and_then(|it| {
+                let name = server_name(&it.service, &it.subset_name, datacenter, trust_domain);
+                self.upstreams.get(&name).cloned()
+            });
+            let Some(backend) = backend else { continue };
+            for peer in export.consumers.peers.iter().filter(|it| state.peerings.get(it).is_some())
+            {
+                let (name, mut alias) =
+                    (peer_server_name(&export.service, peer, trust_domain), backend.clone());
+                if let Entrance::ServerName(route) = &mut alias.entrance {
+                    route.server_name.clone_from(&name);
+                }
+                self.upstreams.entry(name).or_insert(alias);
+            }
+        }
     }
 
     /// Returns the number of endpoints.
@@ -154,6 +191,7 @@ fn for_each_subset(
         Some(visit(&TargetSelector {
             service,
             remote: None,
+            peer: None,
             subset_name,
             definition,
             subset,

@@ -30,6 +30,7 @@ pub(super) const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_attached_routes: true,
     supports_access_policies: true,
     supports_gateway_tls: true,
+    supports_peering: true,
     key_directories: &[],
     node: None,
     viewer: None,

@@ -130,7 +130,6 @@ fn unusable_resolver_gives_a_reason() {
     let mut state = state_with_ca();
     register_version(&mut state, "db", "v1", Passing);
     for (resolver, reason) in [
-        (json!({"Redirect": {"Service": "db", "Peer": "far"}}), "the peer \"far\""),
         (json!({"Redirect": {"Service": "a", "ServiceSubset": "v9"}}), "subset named \"v9\""),
         (json!({"DefaultSubset": "s", "Subsets": {"s": {"Filter": "Nope == 1"}}}), "\"Nope\""),
     ] {

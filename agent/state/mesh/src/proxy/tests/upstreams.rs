@@ -93,7 +93,6 @@ fn unsupported_upstream_reports_reason() {
     }];
     let options = CompileOptions { upstreams: &requested, ..TEST_OPTIONS };
     let web = web_proxy_with_upstreams(json!([
-        {"DestinationName": "db", "LocalBindPort": 5000, "DestinationPeer": "far"},
         {"DestinationName": "db", "LocalBindPort": 5001},
         {"DestinationName": "nearest-db", "LocalBindPort": 5002,
             "DestinationType": "prepared_query"},
@@ -103,7 +102,6 @@ fn unsupported_upstream_reports_reason() {
     let topics = &mut WatchSet::default();
     let compiled = compile_messages(&state, topics, Subject::Proxy(&web), options).unwrap();
     for (id, reason) in [
-        ("db:127.0.0.1:5000", "mesh calls do not cross peerings"),
         ("db:127.0.0.1:5001", "the proxy was started with \"told\" there"),
         ("prepared_query:nearest-db:127.0.0.1:5002", "\"nearest-db\": Query not found"),
     ] {

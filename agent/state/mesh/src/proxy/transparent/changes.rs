@@ -82,6 +82,7 @@ impl TransparentListener {
         let mut services = self.view.mesh.changed_since(&before.view.mesh);
         services.extend(self.view.remote.changed_since(&before.view.remote).map(|key| key.service));
         services.extend(configured.iter().cloned());
+        services.extend(self.view.changed_peer_resolvers(&before.view));
         if services.contains(&service_key(ALL_SERVICES)) {
             // Only a resolver leads to another datacenter, and so to a mesh gateway.
             let resolvers = self.view.entries.list(SERVICE_RESOLVER);

@@ -118,7 +118,9 @@ impl TransparentListener {
             _ if target.is_local(name) => {
                 Ok(port.find_candidates(target, || self.view.mesh.endpoints(service)).share())
             }
-            Some((number, _)) if !is_default => self.find_candidates_at_port(target, number),
+            Some((number, _)) if !is_default && target.peer.is_none() => {
+                self.find_candidates_at_port(target, number)
+            }
             _ => self.view.find_candidates(target),
         };
         let adapted = match declared.map(|(_, protocol)| protocol) {

@@ -5,11 +5,13 @@ use std::{collections::BTreeSet, sync::Arc};
 use lictor_api::{
     ServiceName,
     namespace::{Pattern, namespace_of},
+    types::config_entry::ServiceResolver,
 };
 use lictor_core::state::{Folded, State, Topic, catalog::links::ALL_SERVICES};
 
 use crate::{
     intention::{self, ANY},
+    peering::PeerService,
     proxy::{
         cache::{Scope, ScopeInputs},
         memo::Computed,
@@ -72,6 +74,9 @@ fn compute(state: &State, source: &str, supports_http: bool) -> Option<Scope> {
     add_chain_sources(entries, &mut services);
     services.extend(state.catalog.destinations().cloned());
     add_chain_targets(entries, &mut services);
+    let resolvers = services.iter().filter_map(|it| entries.find::<ServiceResolver>(it.as_str()));
+    let in_peers = Vec::from_iter(resolvers.flat_map(PeerService::of_resolver));
+    services.extend(in_peers.into_iter().map(|it| it.service));
     services.insert(service_key(ALL_SERVICES));
     Some(Scope { services, wildcards })
 }

@@ -1,0 +1,138 @@
+//! Converts the imports of a peer to the endpoints of an upstream.
+
+use std::{hash::Hash, sync::Arc};
+
+use lictor_api::{
+    ServiceName, SpiffeId, contract::SIDECAR_PROXY_SUFFIX, go, types::health::CheckStatus,
+};
+use lictor_core::state::{
+    Folded, Instance,
+    peering::{
+        Peerings,
+        imports::{DialingData, Imports},
+    },
+};
+
+use super::{
+    PeerProblem,
+    endpoints::{BACKENDS_META, DIRECT},
+    trust_domain,
+};
+use crate::{
+    proxy::{Endpoint, GatewayHop, address_of},
+    routing::service_key,
+};
+
+/// A peer does not tell the name of its gateway.
+const GATEWAY_NAME: &str = "mesh-gateway";
+
+/// A service that a peer may export.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct PeerService {
+    pub(crate) peer: Arc<str>,
+    pub(crate) service: Folded<ServiceName>,
+}
+
+pub(crate) struct Import {
+    /// The healthy endpoints.
+    pub(crate) endpoints: Vec<Endpoint>,
+    /// The number of healthy instances behind `endpoints`. COMPAT: it can be 0, because Consul exports
+    /// its gateways as healthy in any case.
+    pub(crate) instances: usize,
+}
+
+impl PeerService {
+    pub(crate) fn new(peer: &str, service: &str) -> Self {
+        Self { peer: peer.into(), service: service_key(service) }
+    }
+
+    /// Returns the protocol that the peer has declared, or an empty string.
+    pub(crate) fn protocol<'a>(&self, peerings: &'a Peerings) -> &'a str {
+        self.find(peerings).map_or("", |(_, _, dialing)| &dialing.protocol)
+    }
+
+    /// Returns a value that changes with the result of [`find_import`].
+    pub(crate) fn version<'a>(&self, peerings: &'a Peerings) -> impl Hash + PartialEq + use<'a> {
+        let found = self.find(peerings);
+        found.map(|(domain, imports, dialing)| {
+            (domain, imports.service_index(&self.service), dialing)
+        })
+    }
+
+    /// Returns the peer's trust domain and imports, and its instructions for this service.
+    fn find<'a>(
+        &self,
+        peerings: &'a Peerings,
+    ) -> Result<(&'a str, &'a Imports, &'a DialingData), PeerProblem> {
+        let (domain, service) = (trust_domain(peerings, &self.peer)?, self.service.as_str());
+        let imports = peerings.imports(&self.peer).ok_or(PeerProblem::NotImported)?;
+        let resource = imports.resource(&format!("{service}{SIDECAR_PROXY_SUFFIX}"));
+        match resource.and_then(|it| it.dialing.as_ref()) {
+            Some(dialing) => Ok((domain, imports, dialing)),
+            None if imports.names.iter().any(|it| it.eq_ignore_ascii_case(service)) => {
+                Err(PeerProblem::NoMeshEndpoint)
+            }
+            None => Err(PeerProblem::NotImported),
+        }
+    }
+}
+
+pub(crate) fn find_import(peerings: &Peerings, key: &PeerService) -> Result<Import, PeerProblem> {
+    let (domain, imports, dialing) = key.find(peerings)?;
+    let (spiffe_id, other_spiffe_ids) = own_identities(domain, key.service.as_str(), dialing)?;
+    let is_healthy = |it: &Instance<'_>| it.status != CheckStatus::Critical;
+    let applications = imports.catalog.service_instances(key.service.as_str()).filter(is_healthy);
+    let applications =
+        Vec::from_iter(applications.map(|it| format!("{} {}", it.node.name, it.service.id)));
+    let of_consul = (applications.len(), go::hash(applications.join(",").as_bytes()));
+    let mut import = Import { endpoints: Vec::new(), instances: 0 };
+    for instance in imports.catalog.connect_instances(key.service.as_str()).filter(is_healthy) {
+        let backends = instance.service.meta.get(BACKENDS_META).map(String::as_str);
+        let (name, (count, backend_hash)) = match backends {
+            Some(DIRECT) => ("", (1, 0)),
+            _ => (GATEWAY_NAME, backends.and_then(parse_backends).unwrap_or(of_consul)),
+        };
+        let hop = GatewayHop {
+            name: name.to_owned(),
+            server_name: dialing.server_name.clone(),
+            backend_count: count.max(1).try_into().unwrap_or(u32::MAX),
+            backend_hash,
+            other_spiffe_ids: other_spiffe_ids.clone(),
+        };
+        let endpoint = Endpoint {
+            spiffe_id: spiffe_id.clone(),
+            gateway: Some(Box::new(hop)),
+            ..address_of(instance, true)
+        };
+        if endpoint.port != 0 && !endpoint.address.is_empty() {
+            import.instances =
+                if name.is_empty() { import.instances.saturating_add(1) } else { count };
+            import.endpoints.push(endpoint);
+        }
+    }
+    Ok(import)
+}
+
+fn parse_backends(text: &str) -> Option<(usize, u64)> {
+    let (count, hash) = text.split_once(':')?;
+    Some((count.parse().ok()?, hash.parse().ok()?))
+}
+
+/// Returns the likeliest identity and the others. Skips those outside the peer's trust domain, and
+/// the malformed ones that Consul lists for a failover target.
+fn own_identities(
+    trust_domain: &str,
+    service: &str,
+    dialing: &DialingData,
+) -> Result<(String, Arc<[String]>), PeerProblem> {
+    let mut ids = Vec::from_iter(dialing.spiffe_ids.iter().filter_map(|it| it.parse().ok()));
+    ids.retain(|id: &SpiffeId| {
+        id.trust_domain() == trust_domain
+            && matches!(id, SpiffeId::Service { .. } | SpiffeId::MeshGateway { .. })
+    });
+    ids.sort_by_key(|id| {
+        id.service_name().map_or(2, |it| u8::from(!it.eq_ignore_ascii_case(service)))
+    });
+    let mut ids = ids.iter().map(SpiffeId::to_string);
+    Ok((ids.next().ok_or(PeerProblem::InvalidIdentity)?, ids.collect()))
+}

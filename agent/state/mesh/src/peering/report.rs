@@ -1,0 +1,230 @@
+//! Finds the upstreams, resolvers, exports and intentions that will not work across a peering.
+
+use std::collections::BTreeSet;
+
+use lictor_api::{
+    names::ANY,
+    peer_name,
+    types::{
+        catalog::NodeService,
+        config_entry::{
+            ConfigEntry, ExportedServices, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
+            ServiceResolver,
+        },
+        gateway::PathProblem,
+        peering::CallProblem,
+    },
+    upstream::MeshGatewayMode,
+};
+use lictor_core::{acl::Access, state::ConfigEntries};
+use lictor_validation::{MAX_WARNINGS, quote};
+
+use super::{
+    ExportTarget, PeerProblem, PeerService, exported, exports::ENTRY_NAME, find_import,
+    trust_domain,
+};
+use crate::{
+    explain::registered_mode,
+    inspection::Inspection,
+    intention::{self, DefaultPolicies},
+    mesh_gateway::target_mode,
+};
+
+const MAX_PROBLEMS: usize = 1_000;
+
+/// Returns the problems that the viewer may see. Health is left to the traffic reports. Exports are
+/// replicated to a secondary datacenter, but have no effect there.
+pub fn find_call_problems(
+    inspection: Inspection<'_>,
+    policies: &DefaultPolicies,
+    is_primary: bool,
+) -> Vec<CallProblem> {
+    let state = inspection.state;
+    let of_upstreams = state.catalog.instances().filter(|it| inspection.may_see_instance(it));
+    let of_upstreams = of_upstreams.flat_map(|it| upstream_problems(inspection, it.service));
+    let resolvers = state.config_entries.list(SERVICE_RESOLVER);
+    let resolvers =
+        resolvers.filter_map(|it| state.config_entries.find::<ServiceResolver>(it.name()));
+    let of_resolvers = resolvers.flat_map(|it| resolver_problems(inspection, it));
+    let of_exports = exported(state).into_iter().filter(|_| is_primary).flat_map(|export| {
+        let peers = export.consumers.peers.into_iter();
+        peers.filter_map(move |peer| {
+            let problem = export_problem(inspection, policies, &peer, &export.service)?;
+            Some(call_problem(&peer, &export.service, problem))
+        })
+    });
+    let all = of_upstreams.chain(of_resolvers).chain(of_exports);
+    let mut seen = BTreeSet::new();
+    all.filter(|it| seen.insert(it.problem.clone())).take(MAX_PROBLEMS).collect()
+}
+
+fn call_problem(
+    peer: &str,
+    service: &str,
+    PathProblem { problem, fix, .. }: PathProblem,
+) -> CallProblem {
+    CallProblem { peer: peer.to_owned(), service: service.to_owned(), problem, fix }
+}
+
+/// `user` names the upstream or the resolver.
+fn import_problem(
+    inspection: Inspection<'_>,
+    user: &str,
+    (peer, service): (&str, &str),
+    mode: Option<MeshGatewayMode>,
+) -> Option<CallProblem> {
+    let state = inspection.state;
+    if inspection.viewer.is_some_and(|it| !it.may_read_imports()) || (inspection.is_expired)() {
+        return None;
+    }
+    let mode = target_mode(&state.config_entries, &peer_name::join(peer, service), mode);
+    let problem = find_import(&state.peerings, &PeerService::new(peer, service)).err();
+    let problem =
+        problem.or((mode == MeshGatewayMode::Local).then_some(PeerProblem::LocalGatewayMode))?;
+    let mut problem = problem.explain(peer, service);
+    problem.problem = format!("{user} cannot be used: {}", problem.problem);
+    Some(call_problem(peer, service, problem))
+}
+
+fn upstream_problems(inspection: Inspection<'_>, proxy: &NodeService) -> Vec<CallProblem> {
+    let caller = &proxy.proxy.destination_service_name;
+    let upstreams = proxy.proxy.upstreams.iter().filter(|it| !it.destination_peer.is_empty());
+    let problems = upstreams.filter_map(|upstream| {
+        let (peer, service) =
+            (upstream.destination_peer.as_str(), upstream.destination_name.as_str());
+        let name = peer_name::join(peer, service);
+        let mode = registered_mode(inspection.state, caller, Some(proxy), Some(upstream), &name);
+        import_problem(inspection, &format!("an upstream of {caller}"), (peer, service), mode)
+    });
+    problems.collect()
+}
+
+/// Returns the peer and the service of each target in a peer.
+fn peer_targets(resolver: &ServiceResolver) -> impl Iterator<Item = (&str, &str)> {
+    let redirect = resolver.redirect.iter().map(|it| (&it.peer, &it.service));
+    let failover = resolver.failover.values().flat_map(|it| &it.targets);
+    let targets = redirect.chain(failover.map(|it| (&it.peer, &it.service)));
+    targets.filter(|(peer, _)| !peer.is_empty()).map(|(peer, service)| {
+        (peer.as_str(), if service.is_empty() { resolver.name.as_str() } else { service.as_str() })
+    })
+}
+
+impl PeerService {
+    pub(crate) fn of_resolver(resolver: &ServiceResolver) -> impl Iterator<Item = Self> {
+        peer_targets(resolver).map(|(peer, service)| Self::new(peer, service))
+    }
+}
+
+fn resolver_problems(inspection: Inspection<'_>, resolver: &ServiceResolver) -> Vec<CallProblem> {
+    let targets = peer_targets(resolver).filter(|_| inspection.may_read_service(&resolver.name));
+    let user = format!("a target of the resolver {}", resolver.name);
+    targets.filter_map(|target| import_problem(inspection, &user, target, None)).collect()
+}
+
+fn export_problem(
+    inspection: Inspection<'_>,
+    policies: &DefaultPolicies,
+    peer: &str,
+    name: &str,
+) -> Option<PathProblem> {
+    let (state, entries) = (inspection.state, &inspection.state.config_entries);
+    if !inspection.may_read_service(name) || (inspection.is_expired)() {
+        return None;
+    }
+    let path = |problem: String, fix: &str| {
+        Some(PathProblem { problem, fix: fix.to_owned(), ..PathProblem::default() })
+    };
+    let Some(ExportTarget { service, .. }) =
+        ExportTarget::find(entries, inspection.datacenter, name)
+    else {
+        let problem =
+            format!("{name} is exported to {peer}, but its resolver leaves this datacenter");
+        return path(problem, "remove the redirect, or end the export");
+    };
+    let is_in_mesh = state.catalog.connect_instances(&service).next().is_some()
+        || state.catalog.link(&service).is_some();
+    match trust_domain(&state.peerings, peer) {
+        Err(problem @ PeerProblem::Unknown) => {
+            let text = format!("an export has no effect: {}", problem.describe(peer, name));
+            return path(text, problem.fix());
+        }
+        Err(problem @ PeerProblem::OwnTrustDomain) if is_in_mesh => {
+            let text = format!("mesh calls are rejected: {}", problem.describe(peer, name));
+            return path(text, problem.fix());
+        }
+        Ok(_) if is_in_mesh => {}
+        _ => return None,
+    }
+    if let Some(kind) = ignored_kind(entries, name) {
+        let problem = format!("the {kind} of {name} does not apply to calls from {peer}");
+        return path(problem, "export the services that it leads to instead");
+    }
+    let intentions = Access::Intention { destination: &service, write: false };
+    if inspection.viewer.is_some_and(|it| !it.may(&intentions)) {
+        return None;
+    }
+    let all = peer_name::join(peer, ANY);
+    let find = |source: &str| intention::find_deciding_intention(entries, source, &service);
+    if policies.all_allow(state, &service) {
+        let is_open = find(ANY).is_some_and(|it| !it.allows()) && find(&all).is_none();
+        let problem = format!(
+            "every service of {peer} may call {service}, because the default allows and the \
+             intention for * restricts only local services"
+        );
+        let fix = format!("run `lictor intention create -deny '{all}' {service}`");
+        return path(problem, &fix).filter(|_| is_open);
+    }
+    let mut sources = intention::for_destination(entries, &service).into_iter();
+    let is_missing = !sources.any(|it| peer_name::split(&it.source.name).0 == peer);
+    let problem = format!("{name} is exported to {peer}, but no intention names that peer");
+    let fix = format!(
+        "run `lictor intention create peer:{peer}/CALLER {service}`; if the export is only for \
+         discovery, run `lictor intention create -deny '{all}' '*'`"
+    );
+    path(problem, &fix).filter(|_| is_missing)
+}
+
+fn ignored_kind(entries: &ConfigEntries, name: &str) -> Option<&'static str> {
+    [SERVICE_ROUTER, SERVICE_SPLITTER].into_iter().find(|kind| entries.get(kind, name).is_some())
+}
+
+/// Returns the warnings for a write of `entry`, as printable ASCII.
+pub(crate) fn write_warnings(inspection: Inspection<'_>, entry: &ConfigEntry) -> Vec<String> {
+    let (state, entries) = (inspection.state, &inspection.state.config_entries);
+    let ignored = |kind: &str, name: &str| {
+        format!(
+            "the {kind} of the exported service {} does not apply to calls from peers",
+            quote(name)
+        )
+    };
+    let (mut warnings, mut peers) = (Vec::new(), BTreeSet::new());
+    match entry {
+        ConfigEntry::ExportedServices(exports) => {
+            for export in exports.services.iter().filter(|it| inspection.may_read_service(&it.name))
+            {
+                warnings.extend(
+                    ignored_kind(entries, &export.name).map(|it| ignored(it, &export.name)),
+                );
+            }
+        }
+        ConfigEntry::ServiceIntentions(intentions) => {
+            peers.extend(intentions.sources.iter().map(|it| peer_name::split(&it.name).0));
+        }
+        ConfigEntry::ServiceResolver(resolver) => {
+            peers.extend(peer_targets(resolver).map(|it| it.0))
+        }
+        ConfigEntry::ServiceRouter(_) | ConfigEntry::ServiceSplitter(_) => {
+            let exports = entries.find::<ExportedServices>(ENTRY_NAME);
+            let mut names = exports.iter().flat_map(|it| &it.services).map(|it| it.name.as_str());
+            let is_exported = names.any(|it| it == ANY || it.eq_ignore_ascii_case(entry.name()));
+            warnings.extend(is_exported.then(|| ignored(entry.kind(), entry.name())));
+        }
+        _ => {}
+    }
+    peers.retain(|peer| !peer.is_empty() && state.peerings.get(peer).is_none());
+    warnings.extend(peers.into_iter().map(|peer| {
+        format!("this cluster has no peer {}: {}", quote(peer), PeerProblem::Unknown.fix())
+    }));
+    warnings.truncate(MAX_WARNINGS);
+    warnings
+}
