@@ -50,10 +50,12 @@ impl Host {
     pub(crate) fn start_proxy(&mut self, name: &str, token: &str, flags: &str) {
         // A gateway exits if its registration is denied, and a new token may not be replicated yet.
         let command = format!("consul acl token read -self -token={token}");
-        wait_for("the agent to accept a token", || {
-            let output = self.machine.sh(&command);
-            output.status.success().then_some(()).ok_or_else(|| format!("{output:?}"))
-        });
+        if !token.is_empty() {
+            wait_for("the agent to accept a token", || {
+                let output = self.machine.sh(&command);
+                output.status.success().then_some(()).ok_or_else(|| format!("{output:?}"))
+            });
+        }
         self.spawn(name, &format!("consul connect proxy -token={token} {flags}"));
     }
 

@@ -20,6 +20,8 @@ mod listeners;
 mod model;
 mod operations;
 mod operator;
+mod peer;
+mod peer_calls;
 mod pod;
 mod reaction;
 mod registration;

@@ -1,5 +1,7 @@
 //! Two peered clusters with default-deny ACLs. `east` is the acceptor and `west` the dialer.
 
+mod calls;
+
 use std::{net::Ipv4Addr, process::Output, thread};
 
 use harness::{Machine, Network, tools};
@@ -8,12 +10,12 @@ use serde_json::{Value, json};
 
 use crate::{
     federation::{MANAGEMENT_TOKEN, get, put, send_until_accepted, wait_for},
-    host::{create_token, write_entry},
+    host::{Host, create_token, write_entry},
 };
 
 struct Cluster {
     servers: Vec<Machine>,
-    client: Machine,
+    client: Host,
     /// This cluster's name for the other one.
     peer: &'static str,
 }
@@ -38,16 +40,16 @@ impl Cluster {
         };
         let expect = format!("-bootstrap-expect={count}");
         let servers = (0..count).map(|it| start(it, &["-server", &expect])).collect();
-        let cluster = Self { servers, client: start(count, &[]), peer };
+        let cluster = Self { servers, client: Host::new(start(count, &[])), peer };
         wait_for("the mesh CA", || {
-            let roots = get(&cluster.client, "/v1/connect/ca/roots")?;
+            let roots = get(&cluster.client.machine, "/v1/connect/ca/roots")?;
             roots["Roots"].get(0).map(drop).ok_or_else(|| roots.to_string())
         });
         for service in ["api", "hidden"] {
             let check = json!({"TTL": "1h", "Status": "passing"});
             let service = json!({"Name": service, "Port": 80, "Check": check});
             send_until_accepted(
-                &cluster.client,
+                &cluster.client.machine,
                 &Method::PUT,
                 "/v1/agent/service/register",
                 &service,
@@ -58,7 +60,7 @@ impl Cluster {
     }
 
     fn run(&self, arguments: &str) -> Output {
-        self.client.sh(&format!("CONSUL_HTTP_TOKEN={MANAGEMENT_TOKEN} consul {arguments}"))
+        self.client.machine.sh(&format!("CONSUL_HTTP_TOKEN={MANAGEMENT_TOKEN} consul {arguments}"))
     }
 
     fn doctor(&self) -> String {
@@ -84,13 +86,13 @@ impl Cluster {
 
     fn wait_for_state(&self, state: &str) {
         wait_for(&format!("the state {state} of {}", self.peer), || {
-            let peering = get(&self.client, &format!("/v1/peering/{}", self.peer))?;
+            let peering = get(&self.client.machine, &format!("/v1/peering/{}", self.peer))?;
             (peering["State"] == state).then_some(()).ok_or_else(|| peering.to_string())
         });
     }
 
     fn dig(&self, question: &str) -> String {
-        self.client.stdout(&format!("dig +short -p 8600 @127.0.0.1 {question}"))
+        self.client.machine.stdout(&format!("dig +short -p 8600 @127.0.0.1 {question}"))
     }
 
     fn wait_for_dns(&self, question: &str, expected: &str) {
@@ -102,13 +104,13 @@ impl Cluster {
 
     fn set_health(&self, action: &str) {
         let path = format!("/v1/agent/check/{action}/service:api");
-        send_until_accepted(&self.client, &Method::PUT, &path, &Value::Null);
+        send_until_accepted(&self.client.machine, &Method::PUT, &path, &Value::Null);
     }
 
     /// Asserts that a failure and a recovery of this cluster's `api` reach `importer`.
     fn assert_health_reaches(&self, importer: &Self) {
         let name = format!("api.service.{}.peer.consul", importer.peer);
-        let address = self.client.ip().to_string();
+        let address = self.client.machine.ip().to_string();
         for (action, expected) in [("pass", &*address), ("fail", ""), ("pass", &address)] {
             self.set_health(action);
             importer.wait_for_dns(&name, expected);
@@ -116,7 +118,7 @@ impl Cluster {
     }
 
     fn kill_leader(&mut self) {
-        let leader = get(&self.client, "/v1/status/leader").unwrap();
+        let leader = get(&self.client.machine, "/v1/status/leader").unwrap();
         let at = self.servers.iter().position(|it| leader == it.socket(8300).to_string());
         self.servers[at.unwrap()].kill();
     }
@@ -124,12 +126,17 @@ impl Cluster {
     fn rotate_root(&self) {
         let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
         let config = json!({"Provider": "consul", "Config": {"PrivateKey": key}});
-        send_until_accepted(&self.client, &Method::PUT, "/v1/connect/ca/configuration", &config);
+        send_until_accepted(
+            &self.client.machine,
+            &Method::PUT,
+            "/v1/connect/ca/configuration",
+            &config,
+        );
     }
 }
 
 fn start_peered(network: &Network, servers: u8) -> (Cluster, Cluster) {
-    tools::require(&["curl", "dig"]);
+    tools::require(&["curl", "dig", "socat"]);
     let east = Cluster::start(network, "east", "west", 10, servers);
     let west = Cluster::start(network, "west", "east", 20, servers);
     let token = east.token();
@@ -148,7 +155,7 @@ fn stream_survives_root_rotations_and_leader_kills_on_each_side() {
     east.rotate_root();
     west.rotate_root();
     wait_for("the new root in the dialer", || {
-        let peering = get(&west.client, "/v1/peering/east")?;
+        let peering = get(&west.client.machine, "/v1/peering/east")?;
         peering["PeerCAPems"].get(1).map(drop).ok_or_else(|| peering.to_string())
     });
     east.kill_leader();
@@ -160,7 +167,7 @@ fn stream_survives_root_rotations_and_leader_kills_on_each_side() {
     east.servers.retain_mut(Machine::is_running);
     east.servers.iter_mut().for_each(Machine::kill);
     west.wait_for_state("FAILING");
-    assert_eq!(west.dig("api.service.east.peer.consul"), east.client.ip().to_string());
+    assert_eq!(west.dig("api.service.east.peer.consul"), east.client.machine.ip().to_string());
     let report = west.doctor();
     assert!(report.contains("the stream of the peer east is down"), "{report}");
 }
@@ -170,7 +177,8 @@ fn exports_are_discovered_until_the_export_or_the_peering_ends() {
     let network = Network::new();
     let (east, west) = start_peered(&network, 1);
     east.assert_health_reaches(&west);
-    let (local, imported) = (west.client.ip().to_string(), east.client.ip().to_string());
+    let (local, imported) =
+        (west.client.machine.ip().to_string(), east.client.machine.ip().to_string());
     assert_eq!(west.dig("hidden.service.east.peer.consul"), "");
     west.wait_for_dns("api.service.consul", &local);
     assert_eq!(west.dig("api.service.east.peer.consul SRV"), "1 1 80 east1.node.east.peer.consul.");
@@ -178,36 +186,37 @@ fn exports_are_discovered_until_the_export_or_the_peering_ends() {
     let report = west.doctor();
     assert!(report.contains("the peering east is active"), "{report}");
     let template = r#"{{ range service "api?peer=east" }}{{ .Address }}{{ end }}"#;
-    west.client.stdout(&format!("echo '{template}' > peer.ctmpl"));
+    west.client.machine.stdout(&format!("echo '{template}' > peer.ctmpl"));
     assert!(west.cli("template -once -dry -template peer.ctmpl:out").ends_with(&imported));
 
     let path = "/v1/health/service/api?peer=east";
-    let rows = get(&west.client, &format!("{path}&cached")).unwrap();
+    let rows = get(&west.client.machine, &format!("{path}&cached")).unwrap();
     assert_eq!([&rows[0]["Node"]["PeerName"], &rows[0]["Checks"][0]["PeerName"]], ["east", "east"]);
-    let reader = put(&west.client, "/v1/acl/token", &json!({})).unwrap()["SecretID"].clone();
+    let reader =
+        put(&west.client.machine, "/v1/acl/token", &json!({})).unwrap()["SecretID"].clone();
     for (token, count) in
-        [(reader.as_str().unwrap(), 0), (&create_token(&west.client, &["web"]), 1)]
+        [(reader.as_str().unwrap(), 0), (&create_token(&west.client.machine, &["web"]), 1)]
     {
         let command = format!("curl -s -H 'X-Consul-Token: {token}' 'localhost:8500{path}'");
-        let rows: Vec<Value> = serde_json::from_str(&west.client.stdout(&command)).unwrap();
+        let rows: Vec<Value> = serde_json::from_str(&west.client.machine.stdout(&command)).unwrap();
         assert_eq!(rows.len(), count);
     }
 
     let failover = json!({"Targets": [{"Peer": "unknown"}, {"Peer": "east"}]});
     let query = json!({"Name": "any", "Service": {"Service": "api", "Failover": failover}});
-    send_until_accepted(&west.client, &Method::POST, "/v1/query", &query);
+    send_until_accepted(&west.client.machine, &Method::POST, "/v1/query", &query);
     west.wait_for_dns("any.query.consul", &local);
     west.set_health("fail");
     west.wait_for_dns("any.query.consul", &imported);
 
-    let index = west.client.get(path).unwrap().index();
+    let index = west.client.machine.get(path).unwrap().index();
     thread::scope(|scope| {
         let blocked = format!(
             "curl -s -m 60 -H 'X-Consul-Token: {MANAGEMENT_TOKEN}' 'localhost:8500{path}&index={index}'"
         );
-        let mut command = west.client.command("sh");
+        let mut command = west.client.machine.command("sh");
         let waiting = scope.spawn(move || command.args(["-c", &blocked]).output().unwrap().stdout);
-        write_entry(&east.client, &json!({"Kind": "exported-services", "Name": "default"}));
+        write_entry(&east.client.machine, &json!({"Kind": "exported-services", "Name": "default"}));
         assert_eq!(waiting.join().unwrap().trim_ascii(), b"[]");
     });
 
@@ -246,10 +255,10 @@ fn token_establishes_one_peering_and_gives_no_other_access() {
     assert!(west.cli_error(&establish("east", &token)).contains("a token can be used once"));
     east.assert_health_reaches(&west);
 
-    let name = get(&west.client, "/v1/peering/east").unwrap()["PeerServerName"].clone();
+    let name = get(&west.client.machine, "/v1/peering/east").unwrap()["PeerServerName"].clone();
     let (name, server) = (name.as_str().unwrap(), east.servers[0].ip());
     let curl = |name: &str, arguments: &str| {
-        west.client.stdout(&format!(
+        west.client.machine.stdout(&format!(
             "curl -ski --http2 --resolve {name}:8503:{server} https://{name}:8503{arguments}"
         ))
     };
@@ -271,7 +280,7 @@ fn disabling_peering_removes_the_imports() {
     server.write_config("peering.json", &json!({"peering": {"enabled": false}}));
     server.restart();
     wait_for("the removal of the imports", || {
-        let rows = get(&west.client, "/v1/health/service/api?peer=east")?;
+        let rows = get(&west.client.machine, "/v1/health/service/api?peer=east")?;
         (rows == json!([])).then_some(()).ok_or_else(|| rows.to_string())
     });
     let report = west.doctor();

@@ -18,6 +18,7 @@ pub(crate) fn check_tracing_and_requests(input: &[u8]) {
             default_allow: false,
             jwt_providers: Vec::new(),
             revocations: Default::default(),
+            peers: Vec::new(),
         },
         request_handling: RequestHandling { envoy_tracing_json, ..Default::default() },
         redirection: None,
@@ -30,6 +31,7 @@ pub(crate) fn check_tracing_and_requests(input: &[u8]) {
         declared: Default::default(),
         transparent: None,
         remote_services: Default::default(),
+        peerings: Default::default(),
         omits_http_rules: false,
     };
     let node = Greeting::decode(input).ok().and_then(|greeting| greeting.node);

@@ -30,3 +30,27 @@ pub fn location(peer: &str) -> String {
 pub fn of_location(location: &str) -> Option<&str> {
     location.strip_prefix(PREFIX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        namespace::{Pattern, patterns_matching},
+        spiffe::is_service_name,
+    };
+
+    #[test]
+    fn only_a_peers_own_patterns_match_its_service() {
+        let name = join("east", "web.prod");
+        assert!(split(&name) == ("east", "web.prod") && !is_service_name(&name));
+        let own = ["peer:east/web.prod", "peer:east/*.prod", "peer:east/*"];
+        assert_eq!(Vec::from_iter(patterns_matching(&name)), own);
+        for pattern in own {
+            assert!(Pattern::parse(pattern).matches(&name), "{pattern}");
+            assert!(!Pattern::parse(pattern).matches("web.prod"), "{pattern}");
+        }
+        for pattern in ["*", "*.prod", "web.prod", "peer:west/*", "peer:east/*.dev"] {
+            assert!(!Pattern::parse(pattern).matches(&name), "{pattern}");
+        }
+    }
+}

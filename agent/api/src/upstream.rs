@@ -116,7 +116,9 @@ pub enum Reason {
     TooMany,
     #[error("a proxy has {MAX_QUERIES} prepared queries at most")]
     TooManyQueries,
-    #[error("cluster peers are not supported as upstreams")]
+    #[error(
+        "cluster peers are not supported here: redirect the service to the peer with a resolver"
+    )]
     Peer,
     #[error("admin partitions are a Consul Enterprise feature and not supported")]
     Partition,

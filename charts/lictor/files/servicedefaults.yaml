@@ -291,7 +291,7 @@ spec:
                         maxLength: 253
                         type: string
                         x-kubernetes-validations:
-                        - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                        - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                           rule: self in ['', 'default']
                       passiveHealthCheck:
                         description: Settings for temporarily ejecting failing instances.
@@ -326,7 +326,7 @@ spec:
                         maxLength: 253
                         type: string
                         x-kubernetes-validations:
-                        - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                        - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                           rule: self == ''
                       protocol:
                         description: Protocol of the upstream.
@@ -392,7 +392,7 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                          - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                             rule: self in ['', 'default']
                         passiveHealthCheck:
                           description: Settings for temporarily ejecting failing instances.
@@ -427,7 +427,7 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                          - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                             rule: self == ''
                         protocol:
                           description: Protocol of the upstream.

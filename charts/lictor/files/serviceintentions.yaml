@@ -57,7 +57,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                    - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                 required:
                 - name
@@ -130,14 +130,14 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                      - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                         rule: self in ['', 'default']
                     peer:
                       description: 'Cluster peer. Not supported: must be empty.'
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                      - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                     permissions:
                       description: Rules for HTTP requests. The first match applies. If none matches, the default intention policy applies. The destination's protocol must be `http`, `http2` or `grpc`.
@@ -266,7 +266,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                      - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                   required:
                   - name

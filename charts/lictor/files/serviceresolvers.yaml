@@ -72,7 +72,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                      - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                     service:
                       description: Name of the failover service.
@@ -101,14 +101,14 @@ spec:
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                            - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                               rule: self in ['', 'default']
                           peer:
                             description: 'Cluster peer. Not supported: must be empty.'
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                            - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                               rule: self == ''
                           service:
                             description: Name of the target service.
@@ -229,21 +229,21 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                    - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   peer:
                     description: 'Cluster peer. Not supported: must be empty.'
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                    - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                       rule: self == ''
                   samenessGroup:
                     description: 'Sameness group. Not supported: must be empty.'
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                    - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                       rule: self == ''
                   service:
                     description: Name of the target service.

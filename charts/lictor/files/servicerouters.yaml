@@ -65,7 +65,7 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                          - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                             rule: self in ['', 'default']
                         prefixRewrite:
                           description: Replacement for the matched path or path prefix.

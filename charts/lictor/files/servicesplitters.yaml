@@ -53,7 +53,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness groups or partitions, and a Registration has no namespace'
+                      - message: 'is not supported: resources cannot name peers, sameness groups or partitions, and a Registration has no namespace'
                         rule: self in ['', 'default']
                     requestHeaders:
                       description: Changes to the headers of requests.

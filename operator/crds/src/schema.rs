@@ -162,7 +162,7 @@ fn string_schema_with_rule(rule: &str) -> Schema {
         "maxLength": 253,
         "x-kubernetes-validations": [{
             "rule": rule,
-            "message": "is not supported: the mesh has no peers, sameness groups or partitions, and \
+            "message": "is not supported: resources cannot name peers, sameness groups or partitions, and \
                         a Registration has no namespace",
         }],
     })

@@ -49,7 +49,11 @@ pub(super) fn start(mesh: &Deployment) -> Receiver<Observation> {
     receiver
 }
 
-async fn run_flow(flow: Flow, family: harness::Family, sender: Sender<Observation>) -> Result<()> {
+pub(super) async fn run_flow(
+    flow: Flow,
+    family: harness::Family,
+    sender: Sender<Observation>,
+) -> Result<()> {
     let report = |started, outcome| {
         sender.send(Observation { flow, started, ended: Instant::now(), outcome })
     };

@@ -22,6 +22,7 @@ use super::{
     entries::entries,
     gateways, listeners,
     model::{DefaultPolicy, Fault, Model},
+    peer::Peer,
     pod,
     registration::Registration,
     topology::{Caller, Dc, Instance, Node, Part},
@@ -45,7 +46,8 @@ pub(super) struct Deployment {
     written_entries: Vec<Value>,
     wan: Wan,
     hosts: BTreeMap<Node, Host>,
-    _network: Network,
+    pub(super) peer: Option<Peer>,
+    pub(super) network: Network,
 }
 
 impl Deployment {
@@ -88,7 +90,8 @@ impl Deployment {
             written_entries,
             wan,
             hosts,
-            _network: network,
+            peer: None,
+            network,
         }
     }
 
@@ -185,12 +188,6 @@ impl Deployment {
                 put(machine, "/v1/agent/reload", &Value::Null);
             }
         }
-    }
-
-    pub(super) fn rotate_root(&self, model: &Model) {
-        let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
-        let config = json!({"Provider": "consul", "Config": {"PrivateKey": key}});
-        put(self.server(model, Dc::Dc1), "/v1/connect/ca/configuration", &config);
     }
 
     pub(super) fn run_snapshot_command(&self, server: Node, verb: &str) {
@@ -330,7 +327,8 @@ impl Deployment {
     }
 
     pub(super) fn copy_logs(&self, to: &Path) {
-        for Host { machine, .. } in self.hosts.values() {
+        let machines = self.hosts.values().map(|it| &it.machine);
+        for machine in machines.chain(self.peer.iter().flat_map(Peer::machines)) {
             let to = to.join(machine.name());
             fs::create_dir_all(&to).unwrap();
             for file in fs::read_dir(machine.dir()).unwrap().flatten() {
@@ -358,6 +356,12 @@ fn configure_server(server: &Machine) {
 
 pub(super) fn put(machine: &Machine, path: &str, body: &Value) {
     send_until_accepted(machine, &Method::PUT, path, body);
+}
+
+pub(super) fn rotate_root(agent: &Machine) {
+    let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
+    let config = json!({"Provider": "consul", "Config": {"PrivateKey": key}});
+    put(agent, "/v1/connect/ca/configuration", &config);
 }
 
 pub(super) fn create_token(server: &Machine, proxy: &Registration) -> Value {

@@ -16,7 +16,8 @@ use super::{
     callers::{Observation, Outcome},
     deployment::Deployment,
     exclusions,
-    model::{DefaultPolicy, Fault, Model, weighted_versions},
+    model::{DefaultPolicy, Fault, Model, Peering, weighted_versions},
+    peer::{PEER, Side},
     pod,
     registration::Registration,
     topology::{Caller, Dc, Flow, Part, Service, Style},
@@ -59,19 +60,28 @@ pub(super) enum Command {
 /// The real calls that got no response from an instance.
 #[derive(Default)]
 pub(super) struct Failures {
-    last: BTreeMap<(Caller, Service), Instant>,
+    /// The key `None` stands for the calls across the peering.
+    last: BTreeMap<Option<(Caller, Service)>, Instant>,
 }
 
 impl Failures {
     pub(super) fn record(&mut self, observed: &Observation) {
+        self.record_as(Some((observed.flow.caller, observed.flow.service)), observed);
+    }
+
+    pub(super) fn record_peer_call(&mut self, observed: &Observation) {
+        self.record_as(None, observed);
+    }
+
+    fn record_as(&mut self, pair: Option<(Caller, Service)>, observed: &Observation) {
         if !matches!(observed.outcome, Outcome::Response(_) | Outcome::StreamContinued(_)) {
-            self.last.insert((observed.flow.caller, observed.flow.service), observed.ended);
+            self.last.insert(pair, observed.ended);
         }
     }
 
     /// Returns the worst verdict that the selected calls justify.
-    fn justify(&self, is_selected: impl Fn(Caller, Service) -> bool) -> Verdict {
-        let selected = self.last.iter().filter(|((from, to), _)| is_selected(*from, *to));
+    fn justify(&self, is_selected: impl Fn(Option<(Caller, Service)>) -> bool) -> Verdict {
+        let selected = self.last.iter().filter(|(pair, _)| is_selected(**pair));
         match selected.map(|(_, time)| time).max() {
             Some(time) if time.elapsed() < FAILURE_MEMORY => Verdict::Broken,
             Some(_) => Verdict::Warning,
@@ -178,7 +188,7 @@ fn judge_explain(
         && !expected.may_fail
         && !expected.may_be_denied
         && model.faults.is_empty();
-    let justified = failures.justify(|from, to| (from, to) == (flow.caller, flow.service));
+    let justified = failures.justify(|pair| pair == Some((flow.caller, flow.service)));
     let is_false_alarm = |it: &Finding| {
         it.verdict > Verdict::Warning && !(it.subject == "traffic" && it.verdict <= justified)
     };
@@ -204,19 +214,51 @@ fn judge_doctor(
         }
     }
     let has_failover = !model.config.resolvers.is_empty();
-    let for_calls = failures.justify(|_, _| true).max(if has_failover {
-        Verdict::Warning
-    } else {
-        Verdict::Ok
-    });
+    let for_calls =
+        failures.justify(|_| true).max(if has_failover { Verdict::Warning } else { Verdict::Ok });
     let is_justified = |it: &&Finding| {
         model.faults.iter().any(|(part, fault)| may_cause(*part, *fault, &it.subject))
             || CALL_SUBJECTS.contains(&&*it.subject) && it.verdict <= for_calls
             || it.subject == "intentions" && model.default_policy == DefaultPolicy::DenyOnClients
+            || it.subject == "peering"
+                && it.verdict == Verdict::Warning
+                && has_peering_problem(model, dc)
             || route_problems(model, dc).iter().any(|(route, _)| it.text.contains(route))
             || broken_gateway(model, dc).is_some_and(|gateway| it.text.contains(gateway.name()))
     };
     findings.iter().find(|it| !is_justified(it)).map(|it| format!("reports {:?}", it.text))
+}
+
+fn has_peering_problem(model: &Model, dc: Dc) -> bool {
+    let (config, service) = (&model.config, &Service::Legacy);
+    let is_routed =
+        config.splitters.contains_key(service) || config.admin_routes.contains_key(service);
+    let is_closed = Side::ALL.iter().any(|it| model.expect_across_peering(*it).may_be_denied);
+    let is_unnamed = |it: Peering| !it.allows[Side::Mesh as usize];
+    dc == Dc::Dc1 && config.peering.is_some_and(|it| is_routed || is_closed || is_unnamed(it))
+}
+
+/// Returns a part of the text for each problem of the peering that the primary must report.
+fn peering_problems(model: &Model) -> Vec<String> {
+    let Some(Peering { is_established, exports, allows }) = model.config.peering else {
+        return Vec::new();
+    };
+    let (own, theirs) = (Side::Mesh as usize, Side::Peer as usize);
+    let lacks_intention = is_established
+        && exports[own]
+        && !allows[own]
+        && model.config.is_legacy_linked
+        && model.default_policy == DefaultPolicy::Deny;
+    let (config, service) = (&model.config, &Service::Legacy);
+    let has_other_export_problem = config.splitters.contains_key(service)
+        || config.admin_routes.contains_key(service)
+        || config.resolvers.contains_key(service);
+    let problems = [
+        (!is_established, format!("has no peer {PEER:?}")),
+        (is_established && !exports[theirs], format!("the peer {PEER:?} does not export")),
+        (lacks_intention && !has_other_export_problem, "no intention names that peer".to_owned()),
+    ];
+    problems.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
 }
 
 /// A fault of an application or a proxy must not be blamed on the agents.
@@ -262,6 +304,8 @@ fn required_findings(model: &Model, dc: Dc) -> Vec<(Verdict, String)> {
     let mut required = Vec::from_iter(gateway);
     let routes = route_problems(model, dc).into_iter().filter(|(_, is_required)| *is_required);
     required.extend(routes.map(|(route, _)| (Verdict::Warning, route)));
+    let peering = peering_problems(model).into_iter().filter(|_| dc == Dc::Dc1);
+    required.extend(peering.map(|text| (Verdict::Warning, text)));
     if model.default_policy == DefaultPolicy::DenyOnClients {
         required.push((Verdict::Warning, "client agents deny them".to_owned()));
     }

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::{
     listeners::{TLS_LISTENER, tls_listener},
     model::{Access, Config, EdgeRules, Resolver, Source},
+    peer::{self, Side},
     topology::{Caller, Dc, Protocol, Service, Version},
 };
 
@@ -40,6 +41,7 @@ pub(super) fn entries(config: &Config) -> Vec<Value> {
     let listeners = json!({"Listeners": Value::from_iter(listeners)});
     all.push(entry("api-gateway", Caller::ApiGateway.name(), listeners));
     all.extend(exposed.map(|it| api_route(config, it)));
+    all.extend(config.peering.map(|it| peer::exports_entry(it, Side::Mesh)));
     all
 }
 
@@ -81,7 +83,7 @@ fn router(version: Version) -> Value {
 
 fn intentions(config: &Config, service: Service) -> Option<Value> {
     let own = config.intentions.iter().filter(|((destination, _), _)| *destination == service);
-    let sources = Vec::from_iter(own.map(|((_, source), access)| {
+    let mut sources = Vec::from_iter(own.map(|((_, source), access)| {
         let name = match source {
             Source::Caller(caller) => caller.name(),
             Source::ProdNamespace => "*.prod",
@@ -96,6 +98,8 @@ fn intentions(config: &Config, service: Service) -> Option<Value> {
             ]}),
         }
     }));
+    let peering = config.peering.filter(|_| service == Service::Legacy);
+    sources.extend(peering.and_then(|it| peer::allowed_source(it, Side::Mesh)));
     (!sources.is_empty()).then(|| json!({"Sources": sources}))
 }
 

@@ -6,6 +6,7 @@
 use super::{
     model::{Access, DefaultPolicy, EdgeRules, Fault, Mode, Model, Resolver, Source},
     operations::Operation::{self, *},
+    peer::{Change, Side},
     sequence::generate,
     topology::{Caller, Dc, Flow, Instance, Node, Part, Service},
 };
@@ -33,7 +34,7 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny for `feed` must hold until the end.
-pub(super) const ROUTINE_WORK: [Operation; 38] = [
+pub(super) const ROUTINE_WORK: [Operation; 50] = [
     SetEdgeRules(Service::Db, Some(EdgeRules::Exclude)),
     SetEdgeRules(Service::Api, Some(EdgeRules::Exclude)),
     SetEdgeRules(Service::Api, Some(EdgeRules::ExcludeFromAdmin)),
@@ -72,6 +73,18 @@ pub(super) const ROUTINE_WORK: [Operation; 38] = [
     Break(SIDECAR, Fault::TokenDeleted),
     Repair(SIDECAR),
     SetStrict(false),
+    Peering(Change::Establish),
+    Peering(Change::SetAllowed(Side::Mesh, true)),
+    Peering(Change::SetAllowed(Side::Peer, true)),
+    SetIntention(Source::Caller(Caller::Web), Service::Legacy, Some(Access::Deny)),
+    Peering(Change::RotateRoot),
+    Peering(Change::KillLeader(Side::Peer)),
+    RotateRoot,
+    Peering(Change::KillLeader(Side::Mesh)),
+    Peering(Change::SetExported(Side::Mesh, false)),
+    Peering(Change::SetExported(Side::Mesh, true)),
+    Peering(Change::SetExported(Side::Peer, false)),
+    Peering(Change::Delete),
 ];
 
 /// An operation, and the state after it.

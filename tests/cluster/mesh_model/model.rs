@@ -9,7 +9,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::topology::{Caller, Dc, Flow, Instance, Part, Protocol, Service, Version, values};
+use super::{
+    peer::{PEER_INSTANCE, Side},
+    topology::{Caller, Dc, Flow, Instance, Part, Protocol, Service, Version, values},
+};
 
 pub(super) const ENVOY_DRAIN_SECONDS: u64 = 2;
 
@@ -58,6 +61,17 @@ pub(super) struct Config {
     /// The service without a listener in the ingress gateway, while the test takes its port.
     pub(super) closed_listener: Option<Service>,
     pub(super) is_legacy_linked: bool,
+    /// `None` until the peer starts.
+    pub(super) peering: Option<Peering>,
+}
+
+/// The arrays have one value for each [`Side`].
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Peering {
+    pub(super) is_established: bool,
+    pub(super) exports: [bool; 2],
+    /// Whether an intention names the other side's caller.
+    pub(super) allows: [bool; 2],
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -127,6 +141,7 @@ impl Model {
             unexposed: BTreeSet::new(),
             closed_listener: None,
             is_legacy_linked: true,
+            peering: None,
         };
         Self {
             replica: config.clone(),
@@ -288,6 +303,30 @@ impl Model {
         expected.hung = expected.instances.extract_if(.., hangs).collect();
         expected.may_fail |= !expected.hung.is_empty();
         expected
+    }
+
+    /// Returns the results of a call to the export of `side`. No local intention concerns it, and
+    /// neither does a router, a splitter or a failover.
+    pub(super) fn expect_across_peering(&self, side: Side) -> Expected {
+        let (config, service) = (&self.config, Service::Legacy);
+        let allows_all = side == Side::Mesh && self.default_policy == DefaultPolicy::Allow;
+        let is_open = config.peering.is_some_and(|it| {
+            it.is_established
+                && it.exports[side as usize]
+                && (it.allows[side as usize] || allows_all)
+        });
+        let leaves = config.resolvers.get(&service) == Some(&Resolver::Redirect(Dc::Dc2));
+        if !is_open || side == Side::Mesh && (leaves || !config.is_legacy_linked) {
+            return Expected { may_be_denied: true, ..Expected::default() };
+        }
+        let subset = config.default_subsets.get(&service);
+        let is_used =
+            |it: &Instance| self.is_healthy(*it) && subset.is_none_or(|only| *only == it.version());
+        let instances: BTreeSet<_> = match side {
+            Side::Mesh => service.instances(Dc::Dc1).into_iter().filter(is_used).collect(),
+            Side::Peer => [PEER_INSTANCE].into(),
+        };
+        Expected { may_fail: instances.is_empty(), instances, ..Expected::default() }
     }
 
     /// Returns the instances behind the Kubernetes Service of one version.

@@ -10,10 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use self::Operation::*;
 use super::{
-    deployment::Deployment,
+    deployment::{Deployment, rotate_root},
     gateways, listeners,
     model::{Access, DefaultPolicy, EdgeRules, Fault, Mode, Model, Resolver, Source},
-    operator, pod,
+    operator,
+    peer::Change,
+    pod,
     registration::Registration,
     secrets, teams,
     topology::{Caller, Dc, Instance, Node, Part, Protocol, Service, Version},
@@ -74,6 +76,7 @@ pub(super) enum Operation {
     RotateEncryptionKey(Dc),
     /// Starts a program that never listens under `lictor run`, beside this instance.
     RunFailingProgram(Instance),
+    Peering(Change),
 }
 
 type Generator = fn(&mut StdRng, &Model) -> Option<Operation>;
@@ -127,6 +130,7 @@ const GENERATORS: &[(u32, Generator)] = &[
     (4, |rng, model| process(rng, model).map(Drain)),
     (1, |_, _| Some(RenewCertificate)),
     (2, |_, _| Some(MoveLegacy)),
+    (16, |rng, _| Some(Peering(Change::draw(rng)))),
 ];
 
 const MODES: [Mode; 3] = [Mode::None, Mode::Local, Mode::Remote];
@@ -174,6 +178,7 @@ impl Operation {
                 | Restart(_)
                 | RestartWithoutServers(_)
                 | UpgradeAgent(_)
+                | Peering(Change::KillLeader(_) | Change::RotateRoot)
         );
         (model != *before || keeps_model).then_some(model)
     }
@@ -230,6 +235,7 @@ impl Operation {
             SetStrict(it) if model.faults.is_empty() => model.is_strict = it,
             Intrude | RotateEncryptionKey(_) if model.faults.is_empty() => {}
             RunFailingProgram(it) if model.faults.is_empty() && !it.is_external() => {}
+            Peering(it) if model.faults.is_empty() => it.update(&mut model.config.peering)?,
             DelayWan(millis) => model.wan_round_trip_ms = millis,
             Break(it, fault) if can_break(model, it, fault) => {
                 model.faults.insert(it, fault);
@@ -281,7 +287,8 @@ impl Operation {
             SetCertificateExpired(_) | RenewCertificate => {
                 listeners::replace_certificate(mesh, after)
             }
-            RotateRoot => mesh.rotate_root(after),
+            RotateRoot => rotate_root(mesh.server(after, Dc::Dc1)),
+            Peering(change) => change.perform(mesh, after),
             Rebuild => operator::restore_and_rebuild(mesh, after),
             SetStrict(_) => teams::set_profile(mesh, after),
             Intrude => teams::intrude(mesh, after),
@@ -319,6 +326,7 @@ impl Operation {
             SetDefaultPolicy(_) => Dc::ALL.map(reconnect).into(),
             UpgradeAgent(node) => vec![reconnect(node.dc())],
             RotateEncryptionKey(dc) => vec![reconnect(dc)],
+            Peering(Change::KillLeader(_)) => vec![reconnect(Dc::Dc1)],
             // The catalog is empty until the agents have synced.
             RestoreSecondary => Node::all()
                 .filter(|it| it.dc() == Dc::Dc2)

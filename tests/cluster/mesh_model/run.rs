@@ -21,6 +21,7 @@ use super::{
     diagnosis::{self, Failures},
     model::Model,
     operations::Operation,
+    peer_calls::PeerCalls,
     timeline::Timeline,
     topology::{Caller, Flow, Instance, Part, Style},
 };
@@ -39,6 +40,7 @@ const MAX_REPORTED_PROBLEMS: usize = 8;
 
 pub(super) struct Run {
     observations: Receiver<Observation>,
+    peer_calls: Option<PeerCalls>,
     timeline: Timeline,
     failures: Failures,
     /// Has a fixed seed, so that a replay explains the same flows.
@@ -66,6 +68,7 @@ impl Run {
         let mesh = Deployment::start(timeline.model(), family);
         Self {
             observations: callers::start(&mesh),
+            peer_calls: None,
             timeline,
             failures: Failures::default(),
             flow_sampler: StdRng::seed_from_u64(0),
@@ -86,6 +89,10 @@ impl Run {
         let after = operation.apply(&before).expect("the operation applies");
         self.timeline.begin(after.clone(), operation.disturbances(&before), started);
         operation.perform(&mut self.mesh, &before, &after);
+        if let Some(peer) = &self.mesh.peer {
+            let calls = self.peer_calls.get_or_insert_with(|| PeerCalls::start(&self.mesh, peer));
+            calls.restart_quiet_period(Instant::now());
+        }
         let is_calm =
             after.faults.is_empty() && self.timeline.disturbed_parts(started, started).is_empty();
         let step = Step::new(started, self.new_destinations(&before));
@@ -155,13 +162,14 @@ impl Run {
             pause(POLL_INTERVAL);
             self.judge_observations(&mut step)?;
             let waiting = flows.iter().find(|flow| !step.has_enough_calls(**flow));
-            if catalog.is_ok() && waiting.is_none() && step.awaited.is_empty() {
+            let peer = self.peer_calls.as_ref().and_then(|it| it.waiting(AGREEING_CALLS));
+            if catalog.is_ok() && waiting.is_none() && step.awaited.is_empty() && peer.is_none() {
                 self.timeline.settle(Instant::now());
                 return Ok(step);
             }
             if Instant::now() > next_report {
                 let mut problems = Vec::from_iter(catalog.clone().err());
-                problems.extend(self.recent_problems(&step));
+                problems.extend(self.recent_problems(&step).into_iter().chain(peer));
                 let waiting = waiting.filter(|_| problems.is_empty());
                 problems.extend(waiting.map(|flow| format!("{flow} has made too few good calls")));
                 if Instant::now() > deadline {
@@ -183,7 +191,9 @@ impl Run {
     }
 
     fn judge_observations(&mut self, step: &mut Step) -> Result<(), String> {
-        let mut problems = Vec::new();
+        let peer_calls = self.peer_calls.as_mut();
+        let mut problems =
+            peer_calls.map(|it| it.judge(&self.timeline, &mut self.failures)).unwrap_or_default();
         for observed in self.observations.try_iter() {
             self.failures.record(&observed);
             let agrees = self.timeline.agrees(&observed);

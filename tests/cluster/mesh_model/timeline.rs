@@ -153,6 +153,14 @@ impl Timeline {
         model.expect(flow).parts.iter().any(|used| disturbed.iter().any(|it| affects(*it, *used)))
     }
 
+    pub(super) fn states_during(
+        &self,
+        from: Instant,
+        until: Instant,
+    ) -> impl Iterator<Item = &Model> {
+        self.states.iter().filter(move |it| it.overlaps(from, until)).map(|it| &it.value)
+    }
+
     pub(super) fn disturbed_parts(&self, from: Instant, until: Instant) -> Vec<Part> {
         let current = self.disturbances.iter().filter(|it| it.overlaps(from, until));
         current.map(|it| it.value.0).collect()

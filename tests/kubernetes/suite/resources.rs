@@ -39,7 +39,7 @@ const INVALID_RESOURCES: [[&str; 4]; 8] = [
         "exactly one of action and permissions must be set"],
     ["ServiceIntentions", "a",
         "{destination: {name: a}, sources: [{name: b, action: allow, peer: c}]}",
-        "is not supported: the mesh has no peers"],
+        "is not supported: resources cannot name peers"],
     ["ServiceDefaults", "a", "{upstreamConfig: {}, destination: {addresses: [b], port: 1}}",
         "upstreamConfig and destination exclude each other"],
     ["ServiceResolver", "a", "{redirect: {service: b}, failover: {\"*\": {service: c}}}",

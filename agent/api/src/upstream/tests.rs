@@ -124,7 +124,7 @@ fn errors_name_item_and_reason() {
         ),
         (
             "web.svc.east.peer:1",
-            r#"upstream "web.svc.east.peer:1": cluster peers are not supported as upstreams"#,
+            r#"upstream "web.svc.east.peer:1": cluster peers are not supported here: redirect the service to the peer with a resolver"#,
         ),
         (
             "web.svc.one.ap:1",

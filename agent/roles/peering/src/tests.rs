@@ -42,7 +42,13 @@ fn to(peer: &str, name: &str) -> Value {
 
 fn updates(exporter: &mut Exporter, state: &State) -> Vec<Update> {
     let subscribed = BTreeSet::from([ResourceKind::Names, ResourceKind::Service]);
-    let round = Round { state, peer: "west", subscribed: &subscribed, server_addresses: vec![] };
+    let round = Round {
+        state,
+        datacenter: "dc1",
+        peer: "west",
+        subscribed: &subscribed,
+        server_addresses: vec![],
+    };
     exporter.updates(round, &mut WatchSet::default())
 }
 

@@ -42,6 +42,3 @@ fn trust_domain<'a>(peerings: &'a Peerings, peer: &str) -> Result<&'a str, PeerP
         roots => Ok(&roots.trust_domain),
     }
 }
-
-#[cfg(test)]
-pub(crate) mod tests;

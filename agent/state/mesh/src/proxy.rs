@@ -129,7 +129,7 @@ pub struct ProxyUpstreams {
     /// Whether routes or limits are left out because the proxy does not support HTTP.
     pub omits_http_rules: bool,
     /// Provides the roots for the endpoints of peers.
-    pub(crate) peerings: Peerings,
+    pub peerings: Peerings,
 }
 
 /// The proxy to compile a configuration for.

@@ -42,7 +42,13 @@ pub(crate) fn policy(rules: &[(String, bool)], default_allow: bool) -> Policy {
         ..Rule::default()
     };
     let rules = rules.iter().map(rule).collect();
-    Policy { rules, default_allow, jwt_providers: Vec::new(), revocations: Default::default() }
+    Policy {
+        rules,
+        default_allow,
+        jwt_providers: Vec::new(),
+        revocations: Default::default(),
+        peers: Vec::new(),
+    }
 }
 
 /// Returns the configuration of the HTTP service `web`, which allows all callers.
@@ -124,6 +130,7 @@ pub(crate) fn upstreams(declared: &[(&str, Upstream)]) -> ProxyUpstreams {
         declared: declared.iter().map(|(id, it)| ((*id).to_owned(), it.clone())).collect(),
         transparent: None,
         remote_services: BTreeSet::new(),
+        peerings: Default::default(),
         omits_http_rules: false,
     }
 }

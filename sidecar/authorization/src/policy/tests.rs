@@ -62,6 +62,30 @@ fn highest_precedence_wins_in_any_order() {
 }
 
 #[test]
+fn service_of_a_peer_gets_only_that_peers_intentions() {
+    let allow =
+        |source: &str| v1::Intention { source: source.into(), allow: true, ..<_>::default() };
+    let peer = |trust_domain: &str, list| v1::PeerIntentions {
+        roots: Some(v1::PeerRoots { trust_domain: trust_domain.into(), ..<_>::default() }),
+        default_allow: false,
+        list,
+    };
+    let peers = vec![peer("east.consul", vec![allow("shop")]), peer("north.consul", Vec::new())];
+    let list = vec![allow("web"), allow("*")];
+    let policy =
+        Policy::from(v1::Intentions { default_allow: true, list, peers, ..<_>::default() });
+    for (domain, service, expected) in [
+        ("east.consul", "shop", Ok(())),
+        ("east.consul", "web", Err(Denied::Intention)),
+        ("north.consul", "shop", Err(Denied::Intention)),
+        ("south.consul", "shop", Err(Denied::NotExported)),
+    ] {
+        let id = SpiffeId::service(domain, "dc1", service);
+        assert_eq!(policy.admit(Source::new(&id, true, None)), expected, "{id}");
+    }
+}
+
+#[test]
 fn default_applies_when_nothing_matches() {
     assert!(policy(true, &[("web", false, 9)]).allows("api"));
     assert!(!policy(false, &[("web", true, 9)]).allows("api"));

@@ -81,3 +81,6 @@ impl SharedPeeredCas {
         self.get(role, id.trust_domain())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -95,7 +95,8 @@ fn server_decision(state: &State, source: &str, destination: &str, default: bool
 
 /// Returns the decision of a sidecar of `destination` whose intentions are compiled from `state`.
 fn sidecar_decision(state: &State, source: &str, destination: &str, default: bool) -> bool {
-    let policy = proxy::Policy::compile(state, &mut WatchSet::default(), destination, default);
+    let policy =
+        proxy::Policy::compile(state, &mut WatchSet::default(), "dc1", destination, default);
     let received = stream::intentions(&policy);
     Policy::from(received).allows(source)
 }

@@ -145,8 +145,8 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/gateways" { GET gateways::report }
     "/v1/internal/intentions/plan" { POST connect::observed::plan }
     "/v1/internal/intentions/suggest" { GET connect::observed::suggest }
-    "/v1/internal/qualified-namespaces/" { PUT claim::qualify, DELETE claim::unqualify }
     "/v1/internal/peer-call-problems" { GET peering::list_call_problems }
+    "/v1/internal/qualified-namespaces/" { PUT claim::qualify, DELETE claim::unqualify }
     "/v1/internal/rebuild" { GET rebuild::status, PUT rebuild::restore_claims }
     "/v1/internal/saved-proxy-defaults" [agent_local] { GET config_entry::saved_proxy_defaults }
     "/v1/internal/security" { GET security::report }

@@ -79,7 +79,8 @@ fn find_proxies<'a>(
     let sidecars = state.catalog.connect_instances(&target.service).filter(|it| subset.matches(it));
     let mut proxies = Vec::from_iter(sidecars.map(|it| {
         let has_weight = it.status != CheckStatus::Warning || it.service.weights.warning > 0;
-        exported(it, subset.is_healthy(&it) && has_weight)
+        // A Connect-native application rejects every other trust domain.
+        exported(it, subset.is_healthy(&it) && has_weight && !it.service.connect.native)
     }));
     if let Some(link) = state.catalog.link(&target.service) {
         let has_instance =

@@ -155,6 +155,10 @@ fn export_problem(
         Ok(_) if is_in_mesh => {}
         _ => return None,
     }
+    if state.catalog.connect_instances(&service).any(|it| it.service.connect.native) {
+        let problem = format!("the Connect-native instances of {service} reject calls from {peer}");
+        return path(problem, "run them behind a sidecar, or end the export");
+    }
     if let Some(kind) = ignored_kind(entries, name) {
         let problem = format!("the {kind} of {name} does not apply to calls from {peer}");
         return path(problem, "export the services that it leads to instead");

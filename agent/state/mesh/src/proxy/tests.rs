@@ -18,6 +18,7 @@ mod local_settings;
 mod mesh_gateways;
 mod messages;
 mod namespaces;
+mod peers;
 mod plaintext;
 mod prepared_queries;
 mod resolvers;

@@ -57,7 +57,7 @@ fn client_cache_is_bounded() {
     certs.set_leaf(Leaf::from_der(vec![certificate], key).unwrap());
     let identity = certs.current().borrow().clone().unwrap();
     for number in 0..=MAX_CACHED_CLIENTS {
-        identity.client(&id(number));
+        identity.client(&id(number), &[]);
     }
     assert!(identity.clients.lock().len() <= MAX_CACHED_CLIENTS);
 }

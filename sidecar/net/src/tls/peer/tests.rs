@@ -57,8 +57,8 @@ fn peer(chain: impl FnOnce(SystemTime) -> Vec<CertificateDer<'static>>, of: &[&C
         chain: chain(at).into(),
         role: Role::Client,
         since,
-        roots: roots_of_cas(of),
-        revoked: <_>::default(),
+        trust: Trust { roots: roots_of_cas(of), revoked: <_>::default(), peered: <_>::default() },
+        location: None,
     }
 }
 

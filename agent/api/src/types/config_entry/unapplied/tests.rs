@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::{
     super::{
-        JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_RESOLVER,
+        JWT_PROVIDER, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS,
         kinds::{self as schema, Field, Type},
     },
     table::Setting::{Jwt, Mesh, Proxy},

@@ -42,7 +42,7 @@ proptest! {
             apply(&mut state, Command::Register(wire::from_value(request).unwrap()));
         }
         let topics = &mut WatchSet::default();
-        let mut expanded = proxy::Policy::compile(&state, topics, &destination, default);
+        let mut expanded = proxy::Policy::compile(&state, topics, "dc1", &destination, default);
         expanded.expand_namespace_wildcards(&state, topics);
         prop_assert!(expanded.rules.iter().all(|rule| !rule.source.starts_with("*.")));
         let older = Policy::from(stream::intentions(&expanded));

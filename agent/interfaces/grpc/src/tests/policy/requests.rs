@@ -168,7 +168,7 @@ proptest! {
             put_intentions(&mut state, entry.clone());
         }
         let mut topics = WatchSet::default();
-        let compiled = proxy::Policy::compile(&state, &mut topics, DESTINATION, default_allow);
+        let compiled = proxy::Policy::compile(&state, &mut topics, "dc1", DESTINATION, default_allow);
         let sidecar = Policy::from(stream::intentions(&compiled));
         for (source, request) in &requests {
             let expected = reference_decision(&entries, source, request, default_allow);

@@ -74,7 +74,7 @@ async fn plan_rejects_invalid_entries_like_a_write() {
     let permission = json!({"Action": "allow", "HTTP": {"PathPrefix": "/"}});
     for source in [
         json!({"Name": "web"}),
-        json!({"Name": "web", "Action": "allow", "Peer": "east"}),
+        json!({"Name": "web", "Action": "allow", "Peer": "*"}),
         json!({"Name": "web", "Actoin": "allow"}),
         json!({"Name": "web", "Permissions": [permission]}),
     ] {

@@ -57,9 +57,12 @@ fn intentions_never_become_more_permissive() {
         entry_record("service-intentions", &json!({"Name": "a", "Sources": sources})),
         entry_record("service-intentions", &restricted),
     ]);
-    assert_eq!(source_actions(&state, "a"), ["api L7", "new deny", "web deny", "* allow"]);
+    assert_eq!(
+        source_actions(&state, "a"),
+        ["api L7", "new deny", "peer:east/job allow", "web deny", "* allow"]
+    );
     assert_eq!(source_actions(&state, "b"), ["web deny"]);
-    for expected in ["job of east => a", "new => a (the field OnlyOnMondays", "web => b"] {
+    for expected in ["new => a (the field OnlyOnMondays", "web => b"] {
         assert!(warnings.contains(expected), "{warnings}");
     }
 }

@@ -244,7 +244,7 @@ fn root_that_cannot_issue_certificates_is_named() {
 #[test]
 fn exported_intentions_that_a_write_rejects_weaken_security() {
     let sources =
-        json!([{"Name": "a", "Action": "deny"}, {"Name": "b", "Peer": "east", "Action": "allow"}]);
+        json!([{"Name": "a", "Action": "deny"}, {"Name": "b", "Peer": "*", "Action": "allow"}]);
     let (warnings, risks) = split_warnings(&review_exported_entries(vec![
         json!({"Kind": "service-intentions", "Name": "db", "Sources": sources}),
         json!({"Kind": "service-splitter", "Name": "db", "Splits": [{"Weight": 100}]}),

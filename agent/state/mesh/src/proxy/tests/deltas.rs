@@ -30,7 +30,7 @@ fn delta_contains_only_changes() {
         diff(Some(&before), &denied, 4),
         WatchResponse {
             index: 4,
-            intentions: Some(Intentions { default_allow: true, list, jwt_providers: Vec::new() }),
+            intentions: Some(Intentions { default_allow: true, list, ..<_>::default() }),
             ..WatchResponse::default()
         }
     );

@@ -107,7 +107,7 @@ fn deny_of_a_plain_namespace_covers_a_name_as_soon_as_it_is_claimed() {
         let touched = apply_command_and_list_changed_topics(&mut state, command);
         let is_recompiled = topics.iter().any(|topic| touched.contains(topic));
         assert_eq!(is_recompiled, !description.is_empty(), "{denied}");
-        let policy = Policy::compile(&state, &mut WatchSet::default(), "db", false);
+        let policy = Policy::compile(&state, &mut WatchSet::default(), "dc1", "db", false);
         let matching = policy.rules.iter().filter(|it| Pattern::parse(&it.source).matches(service));
         let deciding = matching.max_by_key(|rule| rule.precedence).unwrap();
         assert_eq!(deciding.allow, is_allowed, "{denied} {namespace}/{service}");

@@ -136,7 +136,7 @@ fn proxy_name_inherits_restrictions_but_no_access() {
     let mut state = State::default();
     apply(&mut state, upsert("service-intentions", "db", json!({"Sources": sources})));
     for default_allow in [true, false] {
-        let policy = Policy::compile(&state, &mut WatchSet::default(), "db", default_allow);
+        let policy = Policy::compile(&state, &mut WatchSet::default(), "dc1", "db", default_allow);
         for (name, expected) in [
             ("Web", false),
             ("api", false),

@@ -1,0 +1,192 @@
+//! Calls to and from peers, and their diagnosis.
+
+use lictor_api::types::{
+    catalog::Node,
+    health::CheckStatus::{Critical, Passing},
+};
+use lictor_core::{
+    fsm::{PeeringCommand, peering::ImportChange},
+    state::peering::{
+        PeerRoots,
+        imports::{DialingData, ImportedInstance, Resource, ResourceChange},
+    },
+};
+
+use super::{
+    resolvers::{DB_UPSTREAM, describe_nodes, write_entry, write_resolver},
+    *,
+};
+use crate::{
+    inspection::Inspection,
+    intention::DefaultPolicies,
+    peering::{ExportTarget, find_call_problems, mesh_export},
+};
+
+const EAST_DB: &str = "spiffe://east.consul/ns/default/dc/dc1/svc/db";
+
+fn import(state: &mut State, peer: &str, change: ImportChange) {
+    let base = state.peerings.imports(peer).map_or(0, |it| it.index);
+    let command = PeeringCommand::Import { id: peer.into(), base, changes: vec![change] };
+    apply(state, Command::Peering(Box::new(command)));
+}
+
+fn state_with_peers() -> State {
+    let mut state = state_with_ca();
+    for peer in ["east", "north"] {
+        let (id, name, secret) = (peer.into(), peer.into(), "secret".into());
+        let invite = PeeringCommand::Invite { id, name, meta: <_>::default(), secret };
+        apply(&mut state, Command::Peering(Box::new(invite)));
+        let roots = PeerRoots { trust_domain: format!("{peer}.consul"), pems: vec![peer.into()] };
+        import(&mut state, peer, ImportChange::Roots(roots));
+    }
+    state
+}
+
+fn import_db(state: &mut State, ids: &[&str], status: CheckStatus) {
+    import(state, "east", ImportChange::Names(["db".to_owned()].into()));
+    let spiffe_ids = ids.iter().map(|it| (*it).to_owned()).collect();
+    let dialing = DialingData { server_name: "db.sni".into(), spiffe_ids, protocol: "tcp".into() };
+    let node = Node { name: "far".into(), address: "192.0.2.1".into(), ..Node::default() };
+    let mut service = sidecar_for_service("db", 8443);
+    service.meta.insert(crate::peering::BACKENDS_META.into(), "direct".into());
+    let change = ResourceChange {
+        name: "db-sidecar-proxy".into(),
+        resource: Resource { size: 1, dialing: Some(dialing) },
+        updated: vec![ImportedInstance { node, service, status: Some(status) }],
+        removed: Vec::new(),
+    };
+    import(state, "east", ImportChange::Resource(change));
+}
+
+fn export(state: &mut State, name: &str) {
+    let services = json!([{"Name": name, "Consumers": [{"Peer": "east"}]}]);
+    write_entry(state, "exported-services", "default", json!({"Services": services}));
+}
+
+fn caller_of_east() -> NodeService {
+    web_proxy_with_upstreams(
+        json!([{"DestinationName": "db", "DestinationPeer": "east", "LocalBindPort": 5000}]),
+    )
+}
+
+fn problems(state: &State, servers_allow: bool, is_primary: bool) -> String {
+    let inspection =
+        Inspection { state, datacenter: "dc1", remote: None, viewer: None, is_expired: &|| false };
+    let policies = DefaultPolicies { servers_allow, denying_nodes: <_>::default() };
+    let found = find_call_problems(inspection, &policies, is_primary);
+    Vec::from_iter(found.into_iter().map(|it| it.problem)).join("\n")
+}
+
+#[test]
+fn endpoint_of_a_peer_presents_only_that_peers_identities() {
+    let mut state = state_with_peers();
+    register(&mut state, "local", sidecar_for_service("db", 21001), Passing);
+    let own = "spiffe://11111111-2222.consul/ns/default/dc/dc1/svc/db";
+    let foreign = [own, "spiffe://north.consul/ns/default/dc/dc1/svc/db", "spiffe://east.consul"];
+    let upstream =
+        |state: &State| compile(state, &caller_of_east()).upstreams.pop_first().unwrap().1;
+    assert!(upstream(&state).endpoints.is_empty());
+    import_db(&mut state, &foreign, Passing);
+    assert!(upstream(&state).endpoints.is_empty());
+    import_db(&mut state, &[&foreign[..], &[EAST_DB]].concat(), Passing);
+    let [endpoint] = &upstream(&state).endpoints[..] else { panic!("{:?}", upstream(&state)) };
+    assert_eq!((&*endpoint.spiffe_id, &*endpoint.server_name), (EAST_DB, "db.sni"));
+    assert!(endpoint.other_spiffe_ids.is_empty());
+}
+
+#[test]
+fn failover_follows_the_peer_and_brings_only_its_roots() {
+    let mut state = state_with_peers();
+    write_resolver(&mut state, "db", json!({"Failover": {"*": {"Targets": [{"Peer": "east"}]}}}));
+    let mut stream = TestStream::default();
+    let mut next = |state: &State| stream.next_update(state, &web_proxy(), TEST_OPTIONS).0.unwrap();
+    assert_eq!(next(&state).called_peers, None);
+    import_db(&mut state, &[EAST_DB], Passing);
+    let roots = next(&state).called_peers.unwrap().list;
+    assert_eq!(Vec::from_iter(roots.iter().map(|it| &*it.trust_domain)), ["east.consul"]);
+    let nodes =
+        |state: &State| describe_nodes(&compile(state, &web_proxy()).upstreams[DB_UPSTREAM]);
+    assert_eq!(nodes(&state), "far | ");
+    register(&mut state, "local", sidecar_for_service("db", 21001), Passing);
+    assert_eq!(nodes(&state), "local | far");
+    import_db(&mut state, &[EAST_DB], Critical);
+    assert_eq!(nodes(&state), "local | ");
+    apply(&mut state, Command::Peering(Box::new(PeeringCommand::Delete { name: "east".into() })));
+    assert!(next(&state).called_peers.unwrap().list.is_empty());
+}
+
+#[test]
+fn peer_gets_only_its_own_intentions_and_only_for_an_export() {
+    let mut state = state_with_peers();
+    let sources = json!([
+        {"Name": "*", "Action": "allow"}, {"Name": "shop", "Action": "deny"},
+        {"Name": "shop", "Peer": "east", "Action": "allow"},
+        {"Name": "*", "Peer": "north", "Action": "allow"},
+    ]);
+    write_entry(&mut state, "service-intentions", "db", json!({"Sources": sources}));
+    let describe = |list: &[Intention]| {
+        Vec::from_iter(list.iter().map(|it| format!("{} {}", it.source, it.allow))).join(", ")
+    };
+    let intentions = |state: &State, supports_peering| {
+        let options = CompileOptions { supports_peering, default_allow: false, ..TEST_OPTIONS };
+        let (proxy, topics) = (sidecar_for_service("db", 21001), &mut WatchSet::default());
+        let all =
+            compile_messages(state, topics, Subject::Proxy(&proxy), options).unwrap().intentions;
+        assert_eq!(describe(&all.list), "shop false, * true");
+        let peers = all.peers.iter();
+        Vec::from_iter(peers.map(|it| (it.roots.clone().unwrap().peer, describe(&it.list))))
+    };
+    assert_eq!(intentions(&state, true), []);
+    export(&mut state, "db");
+    assert_eq!(intentions(&state, true), [("east".to_owned(), "shop true".to_owned())]);
+    export(&mut state, "alias");
+    assert_eq!(intentions(&state, true), []);
+    write_resolver(&mut state, "alias", json!({"Redirect": {"Service": "db"}}));
+    assert_eq!(intentions(&state, true).len(), 1);
+}
+
+#[test]
+fn export_is_healthy_only_with_a_local_proxy() {
+    let mut state = state_with_peers();
+    write_resolver(&mut state, "db", json!({"Failover": {"*": {"Targets": [{"Peer": "east"}]}}}));
+    import_db(&mut state, &[EAST_DB], Passing);
+    let endpoints = |state: &State| {
+        let target = ExportTarget::find(&state.config_entries, "dc1", "db").unwrap();
+        let export = mesh_export(state, "dc1", "east", "db", &target).unwrap();
+        Vec::from_iter(export.endpoints.iter().map(|it| (it.instance.service.port, it.status)))
+    };
+    assert_eq!(endpoints(&state), []);
+    register(&mut state, "n1", sidecar_for_service("db", 21001), Passing);
+    assert_eq!(endpoints(&state), [(21001, Passing)]);
+    let gateway = json!({"Kind": "mesh-gateway", "ID": "edge", "Service": "edge", "Port": 8443});
+    register(&mut state, "n2", wire::from_value(gateway).unwrap(), Passing);
+    assert_eq!(endpoints(&state), [(8443, Passing)]);
+    register(&mut state, "n1", sidecar_for_service("db", 21001), Critical);
+    assert_eq!(endpoints(&state), [(8443, Critical)]);
+    let native = json!({"ID": "db", "Service": "db", "Port": 80, "Connect": {"Native": true}});
+    register(&mut state, "n3", wire::from_value(native).unwrap(), Passing);
+    assert_eq!(endpoints(&state), [(8443, Critical)]);
+}
+
+#[test]
+fn problems_of_imports_and_exports_are_named() {
+    let mut state = state_with_peers();
+    register(&mut state, "n1", caller_of_east(), Passing);
+    assert!(problems(&state, false, true).ends_with(r#"the peer "east" does not export "db""#));
+    import_db(&mut state, &[EAST_DB], Passing);
+    assert_eq!(problems(&state, false, true), "");
+
+    export(&mut state, "web");
+    assert!(problems(&state, false, true).ends_with("no intention names that peer"));
+    assert_eq!(problems(&state, false, false), "", "a secondary exports nothing");
+    assert_eq!(problems(&state, true, true), "");
+    let mut sources = vec![json!({"Name": "*", "Action": "deny"})];
+    write_entry(&mut state, "service-intentions", "web", json!({"Sources": sources}));
+    assert!(problems(&state, true, true).starts_with("every service of east may call web"));
+    sources.push(json!({"Name": "*", "Peer": "east", "Action": "deny"}));
+    write_entry(&mut state, "service-intentions", "web", json!({"Sources": sources}));
+    assert_eq!([false, true].map(|allow| problems(&state, allow, true)), ["", ""]);
+
+    write_entry(&mut state, "proxy-defaults", "global", json!({"MeshGateway": {"Mode": "local"}}));
+    assert!(problems(&state, false, true).contains("mode local does not lead to the peer"));
+}
