@@ -1,7 +1,7 @@
 #!/bin/bash
 # Figures beside other servers: one go, runs alternated, medians and ratios printed. Loopback only.
 #
-# usage: tests/bench/run.sh [dns|kv|memory|sidecar|http|cost|gateway|mesh-gateway|cluster|pool|acl|login|consul|register|restore|scale|recovery|views|template|surface|traffic|mesh|xds|replication|datacenters|health|churn|revocation|audit|builds|trios]...
+# usage: tests/bench/run.sh [dns|kv|memory|sidecar|http|cost|gateway|mesh-gateway|cluster|pool|acl|login|consul|register|restore|scale|recovery|views|template|surface|traffic|mesh|xds|replication|datacenters|peering|health|churn|revocation|audit|builds|trios]...
 #        ROUNDS=5 SECONDS_EACH=5 BIN=directory of built binaries (or LICTOR_BIN_DIR)
 #        LOAD_BIN=directory of pump, mesh-load and traffic-load, if BIN lacks them
 #        BEFORE=directory of other binaries tests/bench/run.sh builds trios sidecar register http mesh      two builds of lictor side by side
@@ -14,6 +14,7 @@
 #        MODES="requests restore" tests/bench/run.sh consul      compares one server with Consul; see bench-consul.sh
 #        MODES=spread tests/bench/run.sh replication      compares with Consul, 3 rounds of 3 s by default; see bench-replication.sh
 #        tests/bench/run.sh datacenters      compares the failover to another datacenter with Consul, 20 rounds by default; see bench-datacenters.sh
+#        tests/bench/run.sh peering      compares a health change across a cluster peering with Consul; see bench-peering.sh
 #        STREAMS=1000 MODES="health kill" tests/bench/run.sh mesh      three servers and simulated sidecars; see bench-mesh.sh
 #        STREAMS=1000 tests/bench/run.sh xds      compares xDS with the mesh stream in a health change, 20 rounds by default; see bench-xds.sh
 #        tests/bench/run.sh health      compares with Envoy how fast calls avoid a failed instance, 1 round by default; see bench-health.sh
@@ -51,7 +52,7 @@ if [ -z "${IN_NETWORK:-}" ]; then
   [[ " $* " != *" http "* || ${PAIRS:-${BEFORE:+before}} = before || ${PAIRS:-Envoy} != *Envoy* ]] || find_envoy
   [[ " $* " != *[\ -]"gateway "* || ${GATEWAYS:-Envoy} != *Envoy* ]] || find_envoy
   [[ " $* " != *" template "* ]] || find_consul_template
-  [[ ! " $* " =~ \ (consul|restore|replication|datacenters)\  ]] || find_consul
+  [[ ! " $* " =~ \ (consul|restore|replication|datacenters|peering)\  ]] || find_consul
   [[ " $* " != *" health "* ]] || prepare_health
   export IN_NETWORK=yes BIN LOAD_BIN BEFORE ENVOY ROUNDS SECONDS_EACH PYTHONDONTWRITEBYTECODE=yes
   exec unshare --net "$BASH" "$here/run.sh" "$@"
