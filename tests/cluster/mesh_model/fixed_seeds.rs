@@ -12,7 +12,7 @@ use super::{
 };
 
 /// The first seed runs on IPv6, and the second under the strict profile.
-pub(super) const FIXED_SEEDS: [u64; 2] = [226_802, 70_141];
+pub(super) const FIXED_SEEDS: [u64; 2] = [328_550, 93_327];
 pub(super) const OPERATIONS_PER_SEED: usize = 16;
 
 const TCP_APPLICATION: Part = Part::Application(Instance(Service::Db, Dc::Dc1, 1));

@@ -73,8 +73,9 @@ impl Side {
 
     fn upstream(self) -> Value {
         let [Flow { caller, service, dc, .. }, _] = self.flows();
+        let peer = [MESH, PEER][self as usize];
         json!({"Upstreams": [{
-            "DestinationName": service.name(), "DestinationPeer": [MESH, PEER][self as usize],
+            "DestinationName": service.name(), "DestinationPeer": peer,
             "LocalBindPort": caller.upstream_port(service, dc), "MeshGateway": {"Mode": "remote"},
         }]})
     }
@@ -200,7 +201,7 @@ fn post(agent: &Machine, action: &str, body: Value) -> Value {
     let path = format!("/v1/peering/{action}");
     wait_for(&path, || {
         let response = agent.local().request(Method::POST, &path, &body.to_string())?;
-        response.success().and_then(|it| it.document())
+        response.success().and_then(|it| it.document()).map_err(|error| error.to_string())
     })
 }
 
