@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{Cluster, start_peered};
 use crate::{
-    federation::{get, wait_for},
+    federation::{get, put, wait_for},
     host::{NO_RESPONSE, call_upstream, create_token, write_entry},
 };
 
@@ -69,8 +69,15 @@ fn call_needs_an_export_and_an_intention_and_ends_with_them() {
     east.wait_for_report("explain peer:west/shop cart", "intention create peer:west/shop cart");
     east.cli("intention create peer:west/shop cart");
     west.client.wait_for_output(&call, "east");
-    west.wait_for_report("top -once", "cart@peer:east");
-    east.wait_for_report("top -once", "shop@peer:west");
+    west.wait_for_report("top -once peer:east/cart", "shop cart@peer:east");
+    east.wait_for_report("top -once shop@peer:west", "shop@peer:west cart");
+    for source in ["shop@peer:west", "peer:west"] {
+        let error = east.cli_error(&format!("intention create -deny {source} cart"));
+        assert!(error.contains("as peer:PEER/SERVICE"), "{error}");
+    }
+    let path = "/v1/connect/intentions/exact?source=other&destination=cart&peer=west";
+    let error = put(&east.client.machine, path, &json!({"Action": "allow"})).unwrap_err();
+    assert!(error.contains("as peer:PEER/SERVICE"), "{error}");
     west.wait_for_report("explain shop peer:east/cart", "the peer east has accepted recent calls");
 
     let exports = json!({"Kind": "exported-services", "Name": "default"});
@@ -134,6 +141,17 @@ fn service_moves_to_the_peer_and_back_through_a_mesh_gateway() {
             (body == expected).then_some(()).ok_or(body)
         });
     }
+    let redirect =
+        json!({"Kind": "service-resolver", "Name": "alias", "Redirect": {"Service": "cart"}});
+    write_entry(&east.client.machine, &redirect);
+    east.cli("services export -name alias -consumer-peers west");
+    east.wait_for_report("explain peer:west/shop alias", "intention peer:west/shop => cart");
+    east.cli("maint -enable -service edge");
+    east.wait_for_report("explain peer:west/shop cart", "need a mesh gateway, but none is healthy");
+    west.wait_for_report("explain shop peer:east/cart", "and of its mesh gateways");
+    east.cli("maint -disable -service edge");
+    west.client.wait_for_output(&call_upstream(TO_PEER, "/"), "east");
+
     // Neither cluster exports its failover target back.
     for cluster in [&east, &west] {
         cluster.cli("maint -enable -service cart-sidecar-proxy");

@@ -139,7 +139,10 @@ does not show its upstreams. Warnings do not change the exit code.",
     // Exit code 1 is reserved for the result "not reachable".
     const ERROR_CODE: u8 = 2;
 
-    async fn run(self) -> anyhow::Result<ExitCode> {
+    async fn run(mut self) -> anyhow::Result<ExitCode> {
+        for name in [&mut self.source, &mut self.destination] {
+            *name = crate::diagnosis::traffic::parse_label(name).into_owned();
+        }
         let request = self.request.query_parameters()?;
         let config = self.api.config()?;
         let client = Client::new(config.clone())?;

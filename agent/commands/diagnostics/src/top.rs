@@ -10,7 +10,9 @@ use anyhow::Context;
 use lictor_api::{
     client::{Client, ClientError},
     error::{chain, plain},
+    names::ANY,
     namespace::Pattern,
+    peer_name,
     types::traffic::{TRAFFIC_PATH, TrafficRow, TrafficSummary},
 };
 use serde_json::Value;
@@ -26,7 +28,11 @@ use self::{
 use crate::{
     Subcommand,
     api_flags::ApiFlags,
-    diagnosis::{fetch, is_filtered, owners::NameOwners},
+    diagnosis::{
+        fetch, is_filtered,
+        owners::NameOwners,
+        traffic::{explained_name, parse_label},
+    },
     go_flags::FlagOrder,
     output,
     traffic_api::decode_response,
@@ -78,7 +84,9 @@ the last 15 minutes, and Recent has the last minute. Without -once, each line is
         let client = self.api.client()?.with_timeout(RESPONSE_TIMEOUT);
         let service = match self.service.as_deref() {
             None | Some("") => None,
-            Some(given) => Some(Box::pin(NameOwners::fetch(&client)).await.resolve(given)),
+            Some(given) => {
+                Some(Box::pin(NameOwners::fetch(&client)).await.resolve(&parse_label(given)))
+            }
         };
         let period = if self.once { Period::Total } else { Period::LastMinute };
         let datacenter = self.api.config()?.datacenter;
@@ -116,7 +124,8 @@ struct TrafficQuery {
 impl TrafficQuery {
     async fn read(&self) -> anyhow::Result<Report> {
         let pattern = self.service.as_deref().map_or(Pattern::Any, Pattern::parse);
-        let name = self.service.as_deref().filter(|_| !pattern.is_wildcard());
+        let (peer, name) = peer_name::split(self.service.as_deref().unwrap_or(ANY));
+        let name = Some(name).filter(|it| !Pattern::parse(it).is_wildcard());
         let query = Vec::from_iter(name.map(|name| ("service", name)));
         let response = self.client.get(TRAFFIC_PATH, &query).await?;
         let is_partial = is_filtered(&response);
@@ -125,7 +134,7 @@ impl TrafficQuery {
         let scope =
             Scope { service: self.service.as_deref(), datacenter: self.datacenter.as_deref() };
         let mut report = Report::new(summary, scope, self.period, is_partial);
-        if let Some(name) = name.filter(|_| report.rows.is_empty()) {
+        if let Some(name) = name.filter(|_| report.rows.is_empty() && peer.is_empty()) {
             report.notes.extend(self.check_registration(name).await);
         }
         Ok(report)
@@ -140,7 +149,10 @@ impl TrafficQuery {
 }
 
 fn involves(row: &TrafficRow, pattern: Pattern<'_>) -> bool {
+    let ends =
+        [(&row.source, &row.source_datacenter), (&row.destination, &row.destination_datacenter)];
     row.services().any(|name| pattern.matches(name))
+        || ends.iter().any(|(name, location)| pattern.matches(&explained_name(name, location)))
 }
 
 /// Prints reports until a request fails permanently.

@@ -542,6 +542,14 @@ errors! {
     NoPeering(String) = NOT_FOUND("Peering not found for {0:?}");
     /// The path has no peer name.
     MissingPeerName = BAD_REQUEST("Must specify a name to fetch.");
+    /// An intention request has `?peer=`. Ignoring it would address a local service.
+    IntentionPeer = BAD_REQUEST(
+        "intentions take no 'peer' parameter: write the source as peer:PEER/SERVICE"
+    );
+    /// The destination of an intention is in a peer.
+    DestinationPeer(String) = BAD_REQUEST(
+        "the destination {0:?} is in a peer: use that cluster's intentions"
+    );
     /// A name is in a namespace or partition that does not exist.
     IntentionName { parameter: &'static str, value: String } = BAD_REQUEST(
         "error parsing {parameter} {value:?}: the mesh has no such namespace or partition, or the namespace has no such service; see lictor claims"

@@ -103,7 +103,9 @@ fn peer_receives_only_its_exports_and_only_their_changes() {
     }
     export(east, &json!([to("west", "api"), to("west", "db"), to("north", "*")]));
     let mut sync = |east: &State| {
-        let updates = updates(exporter, east);
+        let mut updates = updates(exporter, east);
+        // The services are outside the mesh, so they have no mesh endpoints.
+        updates.retain(|it| !it.id.ends_with("-sidecar-proxy") || receive(west, it) != (0, None));
         for update in &updates {
             let bytes = String::from_utf8_lossy(update.value().unwrap());
             assert!(!bytes.contains("private") && !bytes.contains("hidden"), "{bytes}");

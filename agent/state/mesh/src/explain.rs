@@ -188,7 +188,9 @@ pub fn explain_routes(
         Resolution::InPeer(peer) => vec![catalogs.resolve_in_peer(peer, query.destination)],
         Resolution::PreparedQuery { query: prepared, .. } => catalogs.resolve_query(prepared),
         Resolution::Direct => {
-            vec![catalogs.resolve(None, query.destination, |it| it.status != CheckStatus::Critical)]
+            vec![peers::resolve_export(state, query).unwrap_or_else(|| {
+                catalogs.resolve(None, query.destination, |it| it.status != CheckStatus::Critical)
+            })]
         }
     };
     let split = RouteExplainer::new(state, query).explain_split(targets, query.request);
@@ -504,7 +506,7 @@ impl<'a> RouteExplainer<'a> {
             fix: it.fix,
             ..Default::default()
         });
-        let refusal = self.refusal_of_peer(&service).or(refusal);
+        let refusal = self.refusal_of_peer().or(refusal);
         let (healthy, problem) = match path.problem {
             _ if refusal.is_some() => (Some(0), refusal),
             // Without data from the datacenter, the count reveals nothing about its nodes.

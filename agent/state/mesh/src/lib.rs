@@ -23,6 +23,7 @@ pub mod locality;
 pub mod mesh_gateway;
 mod normalization;
 pub mod observed;
+pub mod peer_report;
 pub mod peering;
 mod permissive;
 pub mod plaintext;

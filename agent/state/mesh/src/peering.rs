@@ -9,7 +9,6 @@ mod endpoints;
 mod exports;
 mod imports;
 mod problem;
-mod report;
 
 use lictor_api::mesh::v1;
 use lictor_core::state::peering::Peerings;
@@ -17,13 +16,11 @@ use lictor_core::state::peering::Peerings;
 pub use self::{
     endpoints::{BACKENDS_META, ExportedEndpoint, MeshExport, mesh_export},
     exports::{ExportTarget, exported, exported_to},
-    report::find_call_problems,
 };
 pub(crate) use self::{
-    exports::{calling_peers, inbound_problem},
-    imports::{PeerService, find_import},
+    exports::{ENTRY_NAME, calling_peers, has_only_critical_gateways, inbound_problem},
+    imports::{Import, PeerService, find_import, peer_targets},
     problem::PeerProblem,
-    report::write_warnings,
 };
 
 /// Returns the CA with which proxies verify the services of `peer`.
@@ -33,7 +30,7 @@ pub(crate) fn peer_roots(peerings: &Peerings, peer: &str) -> Result<v1::PeerRoot
     Ok(v1::PeerRoots { peer: peer.to_owned(), trust_domain, roots_pem })
 }
 
-fn trust_domain<'a>(peerings: &'a Peerings, peer: &str) -> Result<&'a str, PeerProblem> {
+pub(crate) fn trust_domain<'a>(peerings: &'a Peerings, peer: &str) -> Result<&'a str, PeerProblem> {
     let peering = peerings.get(peer).ok_or(PeerProblem::Unknown)?;
     match &peering.roots {
         _ if peering.is_terminated() => Err(PeerProblem::Terminated),

@@ -55,6 +55,7 @@ use lictor_core::{
     state::{ConfigEntries, State, Topic, WatchSet, peering::Peerings},
 };
 
+pub(crate) use self::config::UpstreamHashes;
 use self::view::MeshView;
 pub use self::{
     cache::CompileCache,
@@ -71,7 +72,6 @@ pub use self::{
     shared_list::{Encoding, Role, SharedList},
     transparent::{Redirection, TransparentListener},
 };
-pub(crate) use self::{config::UpstreamHashes, endpoints::address_of};
 pub use crate::normalization::request_normalization;
 use crate::{
     central,

@@ -139,6 +139,12 @@ pub fn explained_name<'a>(service: &'a str, datacenter: &str) -> Cow<'a, str> {
     peer_name::join(peer_name::of_location(datacenter).unwrap_or_default(), service)
 }
 
+/// Converts `SERVICE@peer:PEER`, as tables show it, to `peer:PEER/SERVICE`. Keeps any other text.
+pub fn parse_label(text: &str) -> Cow<'_, str> {
+    let parts = text.split_once('@').filter(|(_, at)| peer_name::of_location(at).is_some());
+    parts.map_or(Cow::Borrowed(text), |(service, location)| explained_name(service, location))
+}
+
 /// Describes the errors of the last minute, and the calls among them that had one reason.
 pub fn describe_errors(row: &TrafficRow, failure: Option<&FailureCount>) -> String {
     let (errors, requests, path) = (row.recent.errors, row.recent.requests, describe_path(row));

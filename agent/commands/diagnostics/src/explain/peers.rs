@@ -9,8 +9,8 @@ use lictor_api::{
     },
 };
 
-use super::{facts::ExplainFacts, remote::OTHER_CALLS, rows::source_rows};
-use crate::diagnosis::{Finding, Verdict, shell_quote};
+use super::{facts::ExplainFacts, rows::source_rows};
+use crate::diagnosis::{Finding, Verdict};
 
 /// Returns `None` for a source in this cluster.
 pub(super) fn source_finding(facts: &ExplainFacts) -> Option<Finding> {
@@ -43,18 +43,6 @@ pub(super) fn intention_finding(facts: &ExplainFacts, target: &ExplainedTarget) 
     Some(Finding::new(Verdict::Unknown, "intention", text, mend))
 }
 
-/// Reports that the source also calls the destination's namesake in `peer`.
-pub(super) fn other_upstream_finding(facts: &ExplainFacts, peer: &str, fails: bool) -> Finding {
-    let (source, destination) = (&facts.source.name, &facts.destination.name);
-    let name = peer_name::join(peer, destination);
-    let command = format!("lictor explain {} {}", shell_quote(source), shell_quote(&name));
-    if fails && facts.upstream.is_plain() {
-        let text = format!("calls from {source} to {destination} in peer {peer} fail");
-        return Finding::new(Verdict::Warning, OTHER_CALLS, text, command);
-    }
-    Finding::ok("peer", format!("{source} also calls {destination} in peer {peer}; see {command}"))
-}
-
 pub(super) fn failure_advice(row: &TrafficRow, reason: &str) -> Option<String> {
     let (peer, service) = (peer_name::of_location(&row.destination_datacenter)?, &row.destination);
     Some(match Class::parse(reason) {
@@ -62,7 +50,7 @@ pub(super) fn failure_advice(row: &TrafficRow, reason: &str) -> Option<String> {
             "check that this network reaches the addresses in /v1/health/connect/{service}?peer={peer}"
         ),
         Some(Class::NoEndpoints) => {
-            format!("ask the peer to start a healthy instance of {service}")
+            format!("ask the peer to check the health of {service} and of its mesh gateways")
         }
         Some(Class::Unsupported) => "run lictor's sidecar, and upgrade it and its agent".to_owned(),
         _ => ask_peer(&row.source, service),

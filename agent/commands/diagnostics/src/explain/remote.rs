@@ -2,15 +2,17 @@
 
 use std::{collections::BTreeSet, iter};
 
-use lictor_api::types::{
-    explain::{ExplainedSplit, ExplainedTarget},
-    traffic::TrafficStatus,
+use lictor_api::{
+    peer_name,
+    types::{
+        explain::{ExplainedSplit, ExplainedTarget},
+        traffic::TrafficStatus,
+    },
 };
 
 use super::{
     catalog::{describe_instances, sidecar_health_finding},
     facts::{CatalogEntries, ExplainFacts, MAX_REMOTE_CALLS},
-    peers,
     routing::{all_splits, failure_verdict, is_explained_datacenter, target_name},
     rows::is_source_row,
 };
@@ -71,7 +73,7 @@ pub(super) fn other_upstream_findings(facts: &ExplainFacts) -> Vec<Finding> {
                 && matches!(row.status, TrafficStatus::Failing | TrafficStatus::Denied)
         });
         if let Some(peer) = lictor_api::peer_name::of_location(name) {
-            return peers::other_upstream_finding(facts, peer, fails);
+            return peer_upstream_finding(facts, peer, fails);
         }
         if fails && facts.upstream.is_plain() {
             let text = format!("calls from {source} to {destination} in datacenter {name} fail");
@@ -187,4 +189,16 @@ pub(super) fn push_once(findings: &mut Vec<Finding>, finding: Finding) {
     if !findings.contains(&finding) {
         findings.push(finding);
     }
+}
+
+/// Reports that the source also calls the destination's namesake in `peer`.
+fn peer_upstream_finding(facts: &ExplainFacts, peer: &str, fails: bool) -> Finding {
+    let (source, destination) = (&facts.source.name, &facts.destination.name);
+    let name = peer_name::join(peer, destination);
+    let command = format!("lictor explain {} {}", shell_quote(source), shell_quote(&name));
+    if fails && facts.upstream.is_plain() {
+        let text = format!("calls from {source} to {destination} in peer {peer} fail");
+        return Finding::new(Verdict::Warning, OTHER_CALLS, text, command);
+    }
+    Finding::ok("peer", format!("{source} also calls {destination} in peer {peer}; see {command}"))
 }

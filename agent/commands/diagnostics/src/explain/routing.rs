@@ -310,7 +310,7 @@ fn target_advice(facts: &ExplainFacts, split: &ExplainedSplit) -> String {
         ),
         Some(primary) if !primary.peer.is_empty() => {
             format!(
-                "ask the peer {} to start a healthy instance of {}",
+                "ask the peer {} to check the health of {} and of its mesh gateways",
                 primary.peer, primary.service
             )
         }

@@ -12,7 +12,7 @@ use lictor_core::{
     fsm::{Command, PeeringCommand},
     state::{State, Topic, WatchSet},
 };
-use lictor_mesh::{inspection::Inspection, peering::find_call_problems};
+use lictor_mesh::{inspection::Inspection, peer_report::find_call_problems};
 use lictor_peering::Peers;
 use lictor_runtime::pool;
 use serde_json::json;

@@ -46,7 +46,7 @@ fn healthy_or_unchecked_failover_covers_a_target() {
         (json!({"ServiceSubset": "v2"}), 1),
         (json!({"ServiceSubset": "v1"}), 0),
         (json!({"Datacenters": ["dc2"]}), 0),
-        (json!({"Targets": [{"Service": "other", "Peer": "east"}]}), 0),
+        (json!({"Targets": [{"Service": "other", "Peer": "unknown"}]}), 1),
     ] {
         let state = split_mesh(json!({"Failover": {"v3": failover}}), "v3", 10);
         assert_eq!(empty_targets(&state).len(), count, "{failover}");

@@ -10,7 +10,8 @@ use lictor_core::{acl::Caller, state::State};
 use super::{Resolution, RouteExplainer, RouteQuery};
 use crate::{
     mesh_gateway::target_mode,
-    peering::{PeerProblem, PeerService, inbound_problem},
+    peering::{ExportTarget, PeerProblem, PeerService, inbound_problem},
+    routing::SubsetFilter,
     targets::ResolvedTarget,
 };
 
@@ -40,12 +41,20 @@ impl RouteExplainer<'_> {
         ExplainedTarget { service, peer, healthy, problem, fix, ..ExplainedTarget::default() }
     }
 
-    /// Returns why the proxies of `service` reject a source that is in a peer.
-    pub(super) fn refusal_of_peer(&self, service: &str) -> Option<PathProblem> {
-        let peer = Some(peer_name::split(self.query.source).0).filter(|it| !it.is_empty())?;
-        Some(
-            inbound_problem(self.state, self.query.datacenter, peer, service)?
-                .explain(peer, service),
-        )
+    /// Returns why all calls fail if the source is in a peer.
+    pub(super) fn refusal_of_peer(&self) -> Option<PathProblem> {
+        let RouteQuery { source, destination, datacenter, .. } = self.query;
+        let peer = Some(peer_name::split(source).0).filter(|it| !it.is_empty())?;
+        Some(inbound_problem(self.state, datacenter, peer, destination)?.explain(peer, destination))
     }
+}
+
+/// Returns the target of the export that a source in a peer calls.
+pub(super) fn resolve_export(state: &State, query: RouteQuery<'_>) -> Option<ResolvedTarget> {
+    let is_from_peer = !peer_name::split(query.source).0.is_empty();
+    let target = ExportTarget::find(&state.config_entries, query.datacenter, query.destination);
+    let ExportTarget { service, subset_name, subset } = target.filter(|_| is_from_peer)?;
+    let filter = SubsetFilter::compile(&subset).ok()?;
+    let resolved = query.catalogs(state).resolve(None, &service, |it| filter.includes_healthy(it));
+    Some(ResolvedTarget { subset: subset_name, ..resolved })
 }

@@ -34,6 +34,10 @@ pub enum InvalidIntention {
     SourcePartialWildcard(usize),
     #[error("Sources[{0}].Peer {1:?} must be the name of one peer, in lower case")]
     SourcePeer(usize, String),
+    #[error(
+        "Sources[{0}].Name {1:?} is not a service: write a peer's service as peer:PEER/SERVICE"
+    )]
+    SourcePeerForm(usize, String),
     #[error("Sources[{0}].Type must be set to 'consul'")]
     SourceType(usize),
     #[error("Sources[{0}].Description exceeds maximum length {MAX_TEXT_BYTES}")]
@@ -143,6 +147,9 @@ fn validate_source(
     }
     if !peer.is_empty() && !is_peer_name(peer) {
         return Err(InvalidIntention::SourcePeer(index, peer.to_owned()));
+    }
+    if fold(name).split('@').any(|part| peer_name::of_location(part).is_some()) {
+        return Err(InvalidIntention::SourcePeerForm(index, name.to_owned()));
     }
     if has_partial_wildcard(name) {
         return Err(InvalidIntention::SourcePartialWildcard(index));

@@ -10,10 +10,14 @@ use lictor_api::{
             ChainOverrides, EXPORTED_SERVICES, ExportedServices, ResolverSubset, SERVICE_RESOLVER,
             ServiceConsumer,
         },
+        health::CheckStatus,
         peering::{Consumers, ServiceExport},
     },
 };
-use lictor_core::state::{ConfigEntries, State, Topic, WatchSet};
+use lictor_core::state::{
+    ConfigEntries, State, Topic, WatchSet,
+    catalog::links::{ALL_SERVICES, Link},
+};
 
 use super::{PeerProblem, trust_domain};
 use crate::{
@@ -22,7 +26,7 @@ use crate::{
     routing::{add_chain_sources, is_in_datacenter, service_key, targets_in_failover_order},
 };
 
-pub(super) const ENTRY_NAME: &str = "default";
+pub(crate) const ENTRY_NAME: &str = "default";
 
 /// The instances that serve an exported name.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -113,15 +117,28 @@ pub(crate) fn calling_peers<'a>(
     peers.filter(|peer| !peer.is_empty()).collect()
 }
 
-/// Returns why the proxies of `service` reject all callers from `peer`, before any intention.
+/// Returns why all calls from `peer` to the exported `name` fail, before any intention.
 pub(crate) fn inbound_problem(
     state: &State,
     datacenter: &str,
     peer: &str,
-    service: &str,
+    name: &str,
 ) -> Option<PeerProblem> {
-    trust_domain(&state.peerings, peer).err().or_else(|| {
-        let peers = calling_peers(state, &mut WatchSet::default(), datacenter, service);
-        (!peers.contains(peer)).then_some(PeerProblem::NotExported)
-    })
+    if let Err(problem) = trust_domain(&state.peerings, peer) {
+        return Some(problem);
+    }
+    // The target of an exported redirect needs no export of its own.
+    let is_target = calling_peers(state, &mut WatchSet::default(), datacenter, name).contains(peer);
+    if !is_target && !exported_to(state, peer).iter().any(|it| it.eq_ignore_ascii_case(name)) {
+        return Some(PeerProblem::NotExported);
+    }
+    if ExportTarget::find(&state.config_entries, datacenter, name).is_none() {
+        return Some(PeerProblem::LeavesDatacenter);
+    }
+    has_only_critical_gateways(state).then_some(PeerProblem::NoMeshGateway)
+}
+
+pub(crate) fn has_only_critical_gateways(state: &State) -> bool {
+    let gateways = state.catalog.link(ALL_SERVICES).into_iter().flat_map(Link::gateways);
+    gateways.map(|it| it.status == CheckStatus::Critical).reduce(|a, b| a && b).unwrap_or(false)
 }

@@ -1,9 +1,12 @@
-//! Converts the imports of a peer to the endpoints of an upstream.
+//! Finds the endpoints of a service in the imports of a peer.
 
 use std::{hash::Hash, sync::Arc};
 
 use lictor_api::{
-    ServiceName, SpiffeId, contract::SIDECAR_PROXY_SUFFIX, go, types::health::CheckStatus,
+    ServiceName, SpiffeId,
+    contract::SIDECAR_PROXY_SUFFIX,
+    go,
+    types::{config_entry::ServiceResolver, health::CheckStatus},
 };
 use lictor_core::state::{
     Folded, Instance,
@@ -18,13 +21,7 @@ use super::{
     endpoints::{BACKENDS_META, DIRECT},
     trust_domain,
 };
-use crate::{
-    proxy::{Endpoint, GatewayHop, address_of},
-    routing::service_key,
-};
-
-/// A peer does not tell the name of its gateway.
-const GATEWAY_NAME: &str = "mesh-gateway";
+use crate::routing::service_key;
 
 /// A service that a peer may export.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,9 +30,12 @@ pub(crate) struct PeerService {
     pub(crate) service: Folded<ServiceName>,
 }
 
-pub(crate) struct Import {
-    /// The healthy endpoints.
-    pub(crate) endpoints: Vec<Endpoint>,
+pub(crate) struct Import<'a> {
+    /// The healthy endpoints. A gateway has the count and the hash of the instances behind it.
+    pub(crate) endpoints: Vec<(Instance<'a>, Option<(usize, u64)>)>,
+    pub(crate) server_name: &'a str,
+    pub(crate) spiffe_id: String,
+    pub(crate) other_spiffe_ids: Arc<[String]>,
     /// The number of healthy instances behind `endpoints`. COMPAT: it can be 0, because Consul exports
     /// its gateways as healthy in any case.
     pub(crate) instances: usize,
@@ -44,6 +44,10 @@ pub(crate) struct Import {
 impl PeerService {
     pub(crate) fn new(peer: &str, service: &str) -> Self {
         Self { peer: peer.into(), service: service_key(service) }
+    }
+
+    pub(crate) fn of_resolver(resolver: &ServiceResolver) -> impl Iterator<Item = Self> {
+        peer_targets(resolver).map(|(peer, service)| Self::new(peer, service))
     }
 
     /// Returns the protocol that the peer has declared, or an empty string.
@@ -77,7 +81,20 @@ impl PeerService {
     }
 }
 
-pub(crate) fn find_import(peerings: &Peerings, key: &PeerService) -> Result<Import, PeerProblem> {
+/// Returns the peer and the service of each target in a peer.
+pub(crate) fn peer_targets(resolver: &ServiceResolver) -> impl Iterator<Item = (&str, &str)> {
+    let redirect = resolver.redirect.iter().map(|it| (&it.peer, &it.service));
+    let failover = resolver.failover.values().flat_map(|it| &it.targets);
+    let targets = redirect.chain(failover.map(|it| (&it.peer, &it.service)));
+    targets.filter(|(peer, _)| !peer.is_empty()).map(|(peer, service)| {
+        (peer.as_str(), if service.is_empty() { resolver.name.as_str() } else { service.as_str() })
+    })
+}
+
+pub(crate) fn find_import<'a>(
+    peerings: &'a Peerings,
+    key: &PeerService,
+) -> Result<Import<'a>, PeerProblem> {
     let (domain, imports, dialing) = key.find(peerings)?;
     let (spiffe_id, other_spiffe_ids) = own_identities(domain, key.service.as_str(), dialing)?;
     let is_healthy = |it: &Instance<'_>| it.status != CheckStatus::Critical;
@@ -85,32 +102,18 @@ pub(crate) fn find_import(peerings: &Peerings, key: &PeerService) -> Result<Impo
     let applications =
         Vec::from_iter(applications.map(|it| format!("{} {}", it.node.name, it.service.id)));
     let of_consul = (applications.len(), go::hash(applications.join(",").as_bytes()));
-    let mut import = Import { endpoints: Vec::new(), instances: 0 };
-    for instance in imports.catalog.connect_instances(key.service.as_str()).filter(is_healthy) {
-        let backends = instance.service.meta.get(BACKENDS_META).map(String::as_str);
-        let (name, (count, backend_hash)) = match backends {
-            Some(DIRECT) => ("", (1, 0)),
-            _ => (GATEWAY_NAME, backends.and_then(parse_backends).unwrap_or(of_consul)),
+    let (mut endpoints, mut instances) = (Vec::new(), 0_usize);
+    let proxies = imports.catalog.connect_instances(key.service.as_str()).filter(is_healthy);
+    for proxy in proxies.filter(|it| it.service.port != 0 && !it.address().is_empty()) {
+        let backends = match proxy.service.meta.get(BACKENDS_META).map(String::as_str) {
+            Some(DIRECT) => None,
+            text => Some(text.and_then(parse_backends).unwrap_or(of_consul)),
         };
-        let hop = GatewayHop {
-            name: name.to_owned(),
-            server_name: dialing.server_name.clone(),
-            backend_count: count.max(1).try_into().unwrap_or(u32::MAX),
-            backend_hash,
-            other_spiffe_ids: other_spiffe_ids.clone(),
-        };
-        let endpoint = Endpoint {
-            spiffe_id: spiffe_id.clone(),
-            gateway: Some(Box::new(hop)),
-            ..address_of(instance, true)
-        };
-        if endpoint.port != 0 && !endpoint.address.is_empty() {
-            import.instances =
-                if name.is_empty() { import.instances.saturating_add(1) } else { count };
-            import.endpoints.push(endpoint);
-        }
+        instances = backends.map_or(instances.saturating_add(1), |(count, _)| count);
+        endpoints.push((proxy, backends));
     }
-    Ok(import)
+    let server_name = &dialing.server_name;
+    Ok(Import { endpoints, server_name, spiffe_id, other_spiffe_ids, instances })
 }
 
 fn parse_backends(text: &str) -> Option<(usize, u64)> {

@@ -1,6 +1,10 @@
 //! The reasons why mesh calls cannot cross a peering.
 
-use lictor_api::{names::prefix, types::gateway::PathProblem};
+use lictor_api::{
+    names::prefix,
+    spiffe::is_service_name,
+    types::{gateway::PathProblem, peering::is_peer_name},
+};
 
 /// A name can come from a registration, which does not limit it.
 const MAX_NAME_BYTES: usize = 128;
@@ -20,6 +24,9 @@ pub(crate) enum PeerProblem {
     LocalGatewayMode,
     /// This cluster does not export the service to the peer.
     NotExported,
+    LeavesDatacenter,
+    /// All mesh gateways of this cluster are critical.
+    NoMeshGateway,
 }
 
 impl PeerProblem {
@@ -42,29 +49,55 @@ impl PeerProblem {
                 format!("the mesh gateway mode local does not lead to the peer {peer:?}")
             }
             Self::NotExported => format!("{service:?} is not exported to the peer {peer:?}"),
+            Self::LeavesDatacenter => {
+                format!(
+                    "{service:?} is exported to {peer:?}, but its resolver leaves this datacenter"
+                )
+            }
+            Self::NoMeshGateway => {
+                format!("calls from the peer {peer:?} need a mesh gateway, but none is healthy")
+            }
         }
     }
 
     /// Returns the remedy. Commands are in backticks.
-    pub(crate) fn fix(self) -> &'static str {
+    pub(crate) fn fix(self, peer: &str, service: &str) -> String {
+        let peer = if is_peer_name(peer) { peer } else { "PEER" };
+        let service = if is_service_name(service) { service } else { "SERVICE" };
+        let export = |to| format!("`lictor services export -name {service} -consumer-peers {to}`");
         match self {
-            Self::Unknown => "compare the name with `lictor peering list`",
-            Self::Pending => "run `lictor peering establish` there, with this cluster's token",
-            Self::Terminated => "establish the peering again",
-            Self::Disconnected => "run `lictor doctor` for the cause",
-            Self::OwnTrustDomain => "give one of the clusters a CA with another cluster_id",
-            Self::NotImported => "ask the peer to add it to its exported-services entry",
-            Self::NoMeshEndpoint => {
-                "ask the peer to start its sidecar; a Consul peer also needs a mesh gateway"
+            Self::Unknown => "compare the name with `lictor peering list`".into(),
+            Self::Pending => {
+                "run `lictor peering establish` there, with this cluster's token".into()
             }
-            Self::InvalidIdentity => "ask the peer to check its trust domain and its resolver",
-            Self::LocalGatewayMode => "set the mesh gateway mode of the upstream to remote",
-            Self::NotExported => "run `lictor services export -name SERVICE -consumer-peers PEER`",
+            Self::Terminated => {
+                "repeat `lictor peering generate-token` and `lictor peering establish`".into()
+            }
+            Self::Disconnected => "run `lictor doctor` for the cause".into(),
+            Self::OwnTrustDomain => "give one of the clusters a CA with another cluster_id".into(),
+            Self::NotImported => format!(
+                "ask the peer to run {}, where NAME is its name for this cluster",
+                export("NAME")
+            ),
+            Self::NoMeshEndpoint => {
+                "ask the peer to start its sidecar; a Consul peer also needs a mesh gateway".into()
+            }
+            Self::InvalidIdentity => {
+                "ask the peer to check its trust domain and its resolver".into()
+            }
+            Self::LocalGatewayMode => {
+                r#"set mesh_gateway { mode = "remote" } in the upstream's registration"#.into()
+            }
+            Self::NotExported => format!("run {}", export(peer)),
+            Self::LeavesDatacenter => "remove the redirect, or end the export".into(),
+            Self::NoMeshGateway => {
+                "start a mesh gateway, or deregister all of them to allow direct calls".into()
+            }
         }
     }
 
     pub(crate) fn explain(self, peer: &str, service: &str) -> PathProblem {
-        let (problem, fix) = (self.describe(peer, service), self.fix().to_owned());
+        let (problem, fix) = (self.describe(peer, service), self.fix(peer, service));
         PathProblem { problem, fix, ..PathProblem::default() }
     }
 }

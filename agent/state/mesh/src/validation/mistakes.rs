@@ -28,7 +28,7 @@ use crate::{attached_report::overridden_entries, inspection::Inspection, securit
 /// write. Evaluates filters, so it must not run on the async runtime.
 pub fn write_warning(inspection: Inspection<'_>, entry: &ConfigEntry) -> Option<String> {
     let mut mistakes = likely_mistakes(entry);
-    mistakes.extend(crate::peering::write_warnings(inspection, entry));
+    mistakes.extend(crate::peer_report::write_warnings(inspection, entry));
     mistakes.extend(match entry {
         ConfigEntry::HttpRoute(route) => {
             let mut warnings = unknown_parents(inspection, &route.parents);

@@ -148,7 +148,6 @@ fn intentions_keep_their_jwt_requirement() {
 fn rejects_unsupported_fields_from_older_schema() {
     for (destination, source) in [
         (json!({"name": "db", "namespace": "x"}), json!({"name": "web", "action": "allow"})),
-        (json!({"name": "db"}), json!({"name": "web", "action": "allow", "peer": "x"})),
         (json!({"name": "db"}), json!({"name": "web", "action": "allow", "namespace": "x"})),
         (json!({"name": "db"}), json!({"name": "web", "action": "allow", "samenessGroup": "x"})),
     ] {

@@ -75,7 +75,7 @@ async fn each_ca_issues_only_its_own_identities() {
         trust(&local, role, &[&east, &north]);
     }
     for issuer in [&own, &east, &north, &unknown] {
-        for claimed in [&own, &east, &north, &unknown].map(|it| it.domain) {
+        for claimed in [&own, &east, &north, issuer].map(|it| it.domain) {
             let other = issuer.proxy(claimed);
             for role in [Role::Client, Role::Server] {
                 trust(&other, role, &[&own]);

@@ -213,10 +213,12 @@ fn reports_missing_registrations() {
     );
     assert_fault_is_reported(
         Verdict::Broken,
-        "127.0.0.1:5000 cannot be used: mesh calls",
+        "127.0.0.1:5000 cannot be used: a peer has no datacenters",
         |facts| {
             let sidecar = Arc::make_mut(&mut facts.source.endpoints.as_mut().unwrap()[0].service);
             sidecar.proxy.upstreams[0].destination_peer = "east".to_owned();
+            sidecar.proxy.upstreams[0].datacenter = "dc2".to_owned();
+            facts.upstream.peer = "east".to_owned();
         },
     );
     assert_fault_is_reported(Verdict::Unknown, "not visible without 'service:read'", |facts| {

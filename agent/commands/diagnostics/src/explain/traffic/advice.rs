@@ -92,7 +92,13 @@ fn reported_error<'a>(
         let is_named = |name: &str| {
             name.eq_ignore_ascii_case(&failure.service) || name.eq_ignore_ascii_case(&service)
         };
+        // The report does not say which of these upstreams has failed.
+        let mut peers = facts.upstream_peers();
+        let is_ambiguous = peers.next().is_some_and(|first| {
+            peers.any(|it| it != first) || facts.upstream_datacenters().next().is_some()
+        });
         facts.is_source(&row.source)
+            && !is_ambiguous
             && (is_named(&row.destination) || is_named(dialed_service(row)))
     };
     // A TCP caller counts a denial by ext-authz as `denied`.

@@ -128,6 +128,7 @@ pub(crate) async fn list_matching_intentions(
         "destination" => intention::for_destination,
         _ => return Err(HttpError::InvalidMatchBy),
     };
+    reject_peer_parameter(&request)?;
     required_parameter(&request, "name")?;
     let mut names = BTreeMap::new();
     for name in request.params("name") {
@@ -262,6 +263,7 @@ fn respond_with_intention(
 /// COMPAT: the ignored fields are read-only fields that the Go client echoes back, and two fields
 /// from before Consul 1.9 that never had an effect.
 fn decode(cx: &Context, request: &Request) -> Result<Intention, HttpError> {
+    reject_peer_parameter(request)?;
     const IGNORED_FIELDS: [&str; 5] =
         ["CreatedAt", "DefaultAddr", "DefaultPort", "Hash", "UpdatedAt"];
     let mut body: serde_json::Value = serde_json::from_slice(&request.body)
@@ -385,8 +387,16 @@ pub(super) fn source_and_destination(
     cx: &Context,
     request: &Request,
 ) -> Result<(String, String), HttpError> {
+    reject_peer_parameter(request)?;
     let name = |parameter| service_name(cx, parameter, required_parameter(request, parameter)?);
     Ok((name("source")?, name("destination")?))
+}
+
+fn reject_peer_parameter(request: &Request) -> Result<(), HttpError> {
+    match request.param("peer").unwrap_or_default() {
+        "" => Ok(()),
+        _ => Err(HttpError::IntentionPeer),
+    }
 }
 
 fn required_parameter<'a>(
@@ -407,7 +417,10 @@ pub(super) fn service_name(
     text: &str,
 ) -> Result<String, HttpError> {
     let (peer, name) = peer_name::split(text);
-    if !peer.is_empty() && parameter != "destination" {
+    if !peer.is_empty() {
+        if parameter == "destination" {
+            return Err(HttpError::DestinationPeer(text.to_owned()));
+        }
         // The claims of this cluster say nothing about a peer's namespaces.
         let name =
             name.split_once('/').map_or(name.into(), |(space, it)| namespace::qualify(it, space));

@@ -19,7 +19,8 @@ use super::{
 use crate::{
     inspection::Inspection,
     intention::DefaultPolicies,
-    peering::{ExportTarget, find_call_problems, mesh_export},
+    peer_report::find_call_problems,
+    peering::{ExportTarget, mesh_export},
 };
 
 const EAST_DB: &str = "spiffe://east.consul/ns/default/dc/dc1/svc/db";
@@ -32,6 +33,8 @@ fn import(state: &mut State, peer: &str, change: ImportChange) {
 
 fn state_with_peers() -> State {
     let mut state = state_with_ca();
+    let cluster = fsm::ClusterCommand { id: "id".into(), feature_level: fsm::FEATURE_LEVEL };
+    apply(&mut state, Command::Cluster(cluster));
     for peer in ["east", "north"] {
         let (id, name, secret) = (peer.into(), peer.into(), "secret".into());
         let invite = PeeringCommand::Invite { id, name, meta: <_>::default(), secret };
@@ -132,7 +135,7 @@ fn peer_gets_only_its_own_intentions_and_only_for_an_export() {
         let (proxy, topics) = (sidecar_for_service("db", 21001), &mut WatchSet::default());
         let all =
             compile_messages(state, topics, Subject::Proxy(&proxy), options).unwrap().intentions;
-        assert_eq!(describe(&all.list), "shop false, * true");
+        assert_eq!(describe(&all.list), "shop false, shop-sidecar-proxy false, * true");
         let peers = all.peers.iter();
         Vec::from_iter(peers.map(|it| (it.roots.clone().unwrap().peer, describe(&it.list))))
     };
@@ -189,4 +192,23 @@ fn problems_of_imports_and_exports_are_named() {
 
     write_entry(&mut state, "proxy-defaults", "global", json!({"MeshGateway": {"Mode": "local"}}));
     assert!(problems(&state, false, true).contains("mode local does not lead to the peer"));
+}
+
+#[test]
+fn problems_of_redirects_gateways_and_unknown_peers_are_named() {
+    let mut state = state_with_peers();
+    register(&mut state, "n1", sidecar_for_service("db", 21001), Passing);
+    write_resolver(&mut state, "alias", json!({"Redirect": {"Service": "db"}}));
+    export(&mut state, "alias");
+    let mut allow = |destination: &str, peer: &str| {
+        let sources = json!([{"Name": "shop", "Peer": peer, "Action": "allow"}]);
+        write_entry(&mut state, "service-intentions", destination, json!({"Sources": sources}));
+        problems(&state, false, true)
+    };
+    assert_eq!(allow("db", "east"), "");
+    assert_eq!(allow("alias", "east"), "the intentions of alias do not apply to calls from east");
+    assert_eq!(allow("alias", "gone"), r#"an intention of alias names the unknown peer "gone""#);
+    let gateway = json!({"Kind": "mesh-gateway", "ID": "edge", "Service": "edge", "Port": 8443});
+    register(&mut state, "n2", wire::from_value(gateway).unwrap(), Critical);
+    assert!(problems(&state, false, true).contains("need a mesh gateway, but none is healthy"));
 }

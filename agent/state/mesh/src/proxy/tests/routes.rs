@@ -159,14 +159,18 @@ fn request_limits_apply_to_every_cluster() {
 #[test]
 fn unreachable_default_target_does_not_close_the_other_routes() {
     let mut state = http_mesh(&["a"]);
-    write_resolver(&mut state, "db", json!({"Redirect": {"Service": "a", "ServiceSubset": "v9"}}));
+    write_resolver(
+        &mut state,
+        "db",
+        json!({"DefaultSubset": "s", "Subsets": {"s": {"Filter": "Nope == 1"}}}),
+    );
     write_router(&mut state, "db", json!([prefix_route("/a", json!({"Service": "a"}))]));
     let compiled = compile(&state, &web_proxy());
     assert_eq!(compiled.upstreams[DB_UPSTREAM].unsupported, "");
     let routes = &compiled.routings[DB_UPSTREAM].routes;
     let cluster = |route: &Route| &compiled.clusters[&route.splits[0].cluster];
     assert_eq!(describe_nodes(cluster(&routes[0])), "a | ");
-    assert!(cluster(&routes[1]).unsupported.contains("subset named \"v9\""));
+    assert!(cluster(&routes[1]).unsupported.contains("\"Nope\""));
 }
 
 #[test]

@@ -8,14 +8,17 @@ use lictor_core::state::Folded;
 
 use super::{MeshView, STRUCT_BYTES, endpoint_bytes};
 use crate::{
-    peering::{PeerService, find_import},
+    peering::{Import, PeerService, find_import},
     proxy::{
         cache::{SharedCandidates, TargetInputs, TargetKey},
-        endpoints::{Candidates, TargetSelector},
+        config::{Endpoint, GatewayHop},
+        endpoints::{Candidates, TargetSelector, address_of},
     },
     routing::service_key,
 };
 
+/// A peer does not tell the name of its gateway.
+const GATEWAY_NAME: &str = "mesh-gateway";
 const UNSUPPORTED: &str =
     "only lictor's sidecar can call a peer, and both it and its client agent must be current";
 
@@ -37,7 +40,7 @@ impl MeshView {
                 Ok(import) => {
                     (found.examined, found.are_last_resort) =
                         (import.endpoints.len(), import.instances == 0);
-                    found.tiers[0] = import.endpoints;
+                    found.tiers[0] = convert_endpoints(&import);
                 }
                 Err(problem) => found.peer_problem = Some(problem),
             }
@@ -65,4 +68,23 @@ impl MeshView {
         let changed = resolvers.filter(|it| PeerService::of_resolver(it).any(is_changed));
         changed.map(|it| service_key(&it.name)).collect()
     }
+}
+
+fn convert_endpoints(import: &Import<'_>) -> Vec<Endpoint> {
+    let endpoints = import.endpoints.iter().map(|&(instance, backends)| {
+        let (count, backend_hash) = backends.unwrap_or_default();
+        let hop = GatewayHop {
+            name: backends.map_or("", |_| GATEWAY_NAME).to_owned(),
+            server_name: import.server_name.to_owned(),
+            backend_count: count.max(1).try_into().unwrap_or(u32::MAX),
+            backend_hash,
+            other_spiffe_ids: import.other_spiffe_ids.clone(),
+        };
+        Endpoint {
+            spiffe_id: import.spiffe_id.clone(),
+            gateway: Some(Box::new(hop)),
+            ..address_of(instance, true)
+        }
+    });
+    endpoints.collect()
 }

@@ -8,8 +8,8 @@ use lictor_api::{
     types::{
         catalog::NodeService,
         config_entry::{
-            ConfigEntry, ExportedServices, SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER,
-            ServiceResolver,
+            ConfigEntry, ExportedServices, SERVICE_INTENTIONS, SERVICE_RESOLVER, SERVICE_ROUTER,
+            SERVICE_SPLITTER, ServiceIntentions, ServiceResolver,
         },
         gateway::PathProblem,
         peering::CallProblem,
@@ -19,15 +19,15 @@ use lictor_api::{
 use lictor_core::{acl::Access, state::ConfigEntries};
 use lictor_validation::{MAX_WARNINGS, quote};
 
-use super::{
-    ExportTarget, PeerProblem, PeerService, exported, exports::ENTRY_NAME, find_import,
-    trust_domain,
-};
 use crate::{
     explain::registered_mode,
     inspection::Inspection,
     intention::{self, DefaultPolicies},
     mesh_gateway::target_mode,
+    peering::{
+        ENTRY_NAME, ExportTarget, PeerProblem, PeerService, exported, find_import,
+        has_only_critical_gateways, peer_targets, trust_domain,
+    },
 };
 
 const MAX_PROBLEMS: usize = 1_000;
@@ -53,7 +53,10 @@ pub fn find_call_problems(
             Some(call_problem(&peer, &export.service, problem))
         })
     });
-    let all = of_upstreams.chain(of_resolvers).chain(of_exports);
+    let intentions = state.config_entries.list(SERVICE_INTENTIONS).filter(|_| is_primary);
+    let intentions = intentions.filter_map(|it| state.config_entries.find(it.name()));
+    let of_intentions = intentions.flat_map(|it| unknown_peer_problems(inspection, it));
+    let all = of_upstreams.chain(of_resolvers).chain(of_exports).chain(of_intentions);
     let mut seen = BTreeSet::new();
     all.filter(|it| seen.insert(it.problem.clone())).take(MAX_PROBLEMS).collect()
 }
@@ -99,26 +102,14 @@ fn upstream_problems(inspection: Inspection<'_>, proxy: &NodeService) -> Vec<Cal
     problems.collect()
 }
 
-/// Returns the peer and the service of each target in a peer.
-fn peer_targets(resolver: &ServiceResolver) -> impl Iterator<Item = (&str, &str)> {
-    let redirect = resolver.redirect.iter().map(|it| (&it.peer, &it.service));
-    let failover = resolver.failover.values().flat_map(|it| &it.targets);
-    let targets = redirect.chain(failover.map(|it| (&it.peer, &it.service)));
-    targets.filter(|(peer, _)| !peer.is_empty()).map(|(peer, service)| {
-        (peer.as_str(), if service.is_empty() { resolver.name.as_str() } else { service.as_str() })
-    })
-}
-
-impl PeerService {
-    pub(crate) fn of_resolver(resolver: &ServiceResolver) -> impl Iterator<Item = Self> {
-        peer_targets(resolver).map(|(peer, service)| Self::new(peer, service))
-    }
-}
-
 fn resolver_problems(inspection: Inspection<'_>, resolver: &ServiceResolver) -> Vec<CallProblem> {
     let targets = peer_targets(resolver).filter(|_| inspection.may_read_service(&resolver.name));
     let user = format!("a target of the resolver {}", resolver.name);
     targets.filter_map(|target| import_problem(inspection, &user, target, None)).collect()
+}
+
+fn with_fix(problem: String, fix: &str) -> PathProblem {
+    PathProblem { problem, fix: fix.to_owned(), ..PathProblem::default() }
 }
 
 fn export_problem(
@@ -131,61 +122,99 @@ fn export_problem(
     if !inspection.may_read_service(name) || (inspection.is_expired)() {
         return None;
     }
-    let path = |problem: String, fix: &str| {
-        Some(PathProblem { problem, fix: fix.to_owned(), ..PathProblem::default() })
-    };
     let Some(ExportTarget { service, .. }) =
         ExportTarget::find(entries, inspection.datacenter, name)
     else {
-        let problem =
-            format!("{name} is exported to {peer}, but its resolver leaves this datacenter");
-        return path(problem, "remove the redirect, or end the export");
+        return Some(PeerProblem::LeavesDatacenter.explain(peer, name));
     };
     let is_in_mesh = state.catalog.connect_instances(&service).next().is_some()
         || state.catalog.link(&service).is_some();
     match trust_domain(&state.peerings, peer) {
         Err(problem @ PeerProblem::Unknown) => {
             let text = format!("an export has no effect: {}", problem.describe(peer, name));
-            return path(text, problem.fix());
+            return Some(with_fix(text, &problem.fix(peer, name)));
         }
         Err(problem @ PeerProblem::OwnTrustDomain) if is_in_mesh => {
             let text = format!("mesh calls are rejected: {}", problem.describe(peer, name));
-            return path(text, problem.fix());
+            return Some(with_fix(text, &problem.fix(peer, name)));
         }
         Ok(_) if is_in_mesh => {}
         _ => return None,
     }
+    if has_only_critical_gateways(state) {
+        return Some(PeerProblem::NoMeshGateway.explain(peer, name));
+    }
     if state.catalog.connect_instances(&service).any(|it| it.service.connect.native) {
         let problem = format!("the Connect-native instances of {service} reject calls from {peer}");
-        return path(problem, "run them behind a sidecar, or end the export");
+        return Some(with_fix(problem, "run them behind a sidecar, or end the export"));
     }
     if let Some(kind) = ignored_kind(entries, name) {
         let problem = format!("the {kind} of {name} does not apply to calls from {peer}");
-        return path(problem, "export the services that it leads to instead");
+        return Some(with_fix(problem, "export the services that it leads to instead"));
     }
-    let intentions = Access::Intention { destination: &service, write: false };
-    if inspection.viewer.is_some_and(|it| !it.may(&intentions)) {
+    intention_problem(inspection, policies, peer, (name, &service))
+}
+
+fn may_read_intentions(inspection: Inspection<'_>, destination: &str) -> bool {
+    inspection.viewer.is_none_or(|it| it.may(&Access::Intention { destination, write: false }))
+}
+
+/// Finds the intentions that would apply to any later peer with the same name.
+fn unknown_peer_problems(
+    inspection: Inspection<'_>,
+    entry: &ServiceIntentions,
+) -> Vec<CallProblem> {
+    let peers = entry.sources.iter().map(|it| peer_name::split(&it.name).0);
+    let unknown = peers.filter(|it| !it.is_empty() && inspection.state.peerings.get(it).is_none());
+    let problems = unknown.filter(|_| may_read_intentions(inspection, &entry.name)).map(|peer| {
+        let problem = format!("an intention of {} names the unknown peer {peer:?}", entry.name);
+        let fix = "correct or delete it, because it applies to any later peer with that name";
+        CallProblem { peer: peer.to_owned(), service: entry.name.clone(), problem, fix: fix.into() }
+    });
+    problems.collect()
+}
+
+/// `service` serves the exported `name`.
+fn intention_problem(
+    inspection: Inspection<'_>,
+    policies: &DefaultPolicies,
+    peer: &str,
+    (name, service): (&str, &str),
+) -> Option<PathProblem> {
+    let (state, entries) = (inspection.state, &inspection.state.config_entries);
+    if ![name, service].iter().all(|it| may_read_intentions(inspection, it)) {
         return None;
     }
+    let mut of_alias =
+        entries.find::<ServiceIntentions>(name).into_iter().flat_map(|it| &it.sources);
+    if !name.eq_ignore_ascii_case(service)
+        && of_alias.any(|it| peer_name::split(&it.name).0 == peer)
+    {
+        let problem = format!("the intentions of {name} do not apply to calls from {peer}");
+        return Some(with_fix(
+            problem,
+            &format!("move them to {service}, the target of its redirect"),
+        ));
+    }
     let all = peer_name::join(peer, ANY);
-    let find = |source: &str| intention::find_deciding_intention(entries, source, &service);
-    if policies.all_allow(state, &service) {
+    let find = |source: &str| intention::find_deciding_intention(entries, source, service);
+    if policies.all_allow(state, service) {
         let is_open = find(ANY).is_some_and(|it| !it.allows()) && find(&all).is_none();
         let problem = format!(
             "every service of {peer} may call {service}, because the default allows and the \
              intention for * restricts only local services"
         );
         let fix = format!("run `lictor intention create -deny '{all}' {service}`");
-        return path(problem, &fix).filter(|_| is_open);
+        return is_open.then(|| with_fix(problem, &fix));
     }
-    let mut sources = intention::for_destination(entries, &service).into_iter();
+    let mut sources = intention::for_destination(entries, service).into_iter();
     let is_missing = !sources.any(|it| peer_name::split(&it.source.name).0 == peer);
     let problem = format!("{name} is exported to {peer}, but no intention names that peer");
     let fix = format!(
         "run `lictor intention create peer:{peer}/CALLER {service}`; if the export is only for \
          discovery, run `lictor intention create -deny '{all}' '*'`"
     );
-    path(problem, &fix).filter(|_| is_missing)
+    is_missing.then(|| with_fix(problem, &fix))
 }
 
 fn ignored_kind(entries: &ConfigEntries, name: &str) -> Option<&'static str> {
@@ -227,7 +256,7 @@ pub(crate) fn write_warnings(inspection: Inspection<'_>, entry: &ConfigEntry) ->
     }
     peers.retain(|peer| !peer.is_empty() && state.peerings.get(peer).is_none());
     warnings.extend(peers.into_iter().map(|peer| {
-        format!("this cluster has no peer {}: {}", quote(peer), PeerProblem::Unknown.fix())
+        format!("this cluster has no peer {}: {}", quote(peer), PeerProblem::Unknown.fix(peer, ""))
     }));
     warnings.truncate(MAX_WARNINGS);
     warnings
