@@ -143,6 +143,8 @@ fn service_moves_to_the_peer_and_back_through_a_mesh_gateway() {
     }
     let redirect =
         json!({"Kind": "service-resolver", "Name": "alias", "Redirect": {"Service": "cart"}});
+    let defaults = json!({"Kind": "service-defaults", "Name": "alias", "Protocol": "http"});
+    write_entry(&east.client.machine, &defaults);
     write_entry(&east.client.machine, &redirect);
     east.cli("services export -name alias -consumer-peers west");
     east.wait_for_report("explain peer:west/shop alias", "intention peer:west/shop => cart");
