@@ -1055,8 +1055,9 @@ spec:
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: the mesh has no peers, sameness
-                                groups or partitions, and a Registration has no namespace'
+                            - message: 'is not supported: resources cannot name peers,
+                                sameness groups or partitions, and a Registration
+                                has no namespace'
                               rule: self in ['', 'default']
                           passiveHealthCheck:
                             description: Settings for temporarily ejecting failing
@@ -2259,7 +2260,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   node:
@@ -2280,7 +2281,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   serviceId:
@@ -2346,8 +2347,8 @@ spec:
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:
-                - message: 'is not supported: the mesh has no peers, sameness groups
-                    or partitions, and a Registration has no namespace'
+                - message: 'is not supported: resources cannot name peers, sameness
+                    groups or partitions, and a Registration has no namespace'
                   rule: self in ['', 'default']
               service:
                 description: The service instance to register.
@@ -2394,7 +2395,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   partition:
@@ -2402,7 +2403,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   port:
@@ -2857,8 +2858,9 @@ spec:
                         maxLength: 253
                         type: string
                         x-kubernetes-validations:
-                        - message: 'is not supported: the mesh has no peers, sameness
-                            groups or partitions, and a Registration has no namespace'
+                        - message: 'is not supported: resources cannot name peers,
+                            sameness groups or partitions, and a Registration has
+                            no namespace'
                           rule: self in ['', 'default']
                       passiveHealthCheck:
                         description: Settings for temporarily ejecting failing instances.
@@ -2896,8 +2898,9 @@ spec:
                         maxLength: 253
                         type: string
                         x-kubernetes-validations:
-                        - message: 'is not supported: the mesh has no peers, sameness
-                            groups or partitions, and a Registration has no namespace'
+                        - message: 'is not supported: resources cannot name peers,
+                            sameness groups or partitions, and a Registration has
+                            no namespace'
                           rule: self == ''
                       protocol:
                         description: Protocol of the upstream.
@@ -2967,8 +2970,9 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: the mesh has no peers, sameness
-                              groups or partitions, and a Registration has no namespace'
+                          - message: 'is not supported: resources cannot name peers,
+                              sameness groups or partitions, and a Registration has
+                              no namespace'
                             rule: self in ['', 'default']
                         passiveHealthCheck:
                           description: Settings for temporarily ejecting failing instances.
@@ -3006,8 +3010,9 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: the mesh has no peers, sameness
-                              groups or partitions, and a Registration has no namespace'
+                          - message: 'is not supported: resources cannot name peers,
+                              sameness groups or partitions, and a Registration has
+                              no namespace'
                             rule: self == ''
                         protocol:
                           description: Protocol of the upstream.
@@ -3143,7 +3148,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                 required:
@@ -3223,7 +3228,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness
+                      - message: 'is not supported: resources cannot name peers, sameness
                           groups or partitions, and a Registration has no namespace'
                         rule: self in ['', 'default']
                     peer:
@@ -3231,7 +3236,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness
+                      - message: 'is not supported: resources cannot name peers, sameness
                           groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                     permissions:
@@ -3371,7 +3376,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness
+                      - message: 'is not supported: resources cannot name peers, sameness
                           groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                   required:
@@ -3529,7 +3534,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness
+                      - message: 'is not supported: resources cannot name peers, sameness
                           groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                     service:
@@ -3562,16 +3567,18 @@ spec:
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: the mesh has no peers, sameness
-                                groups or partitions, and a Registration has no namespace'
+                            - message: 'is not supported: resources cannot name peers,
+                                sameness groups or partitions, and a Registration
+                                has no namespace'
                               rule: self in ['', 'default']
                           peer:
                             description: 'Cluster peer. Not supported: must be empty.'
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: the mesh has no peers, sameness
-                                groups or partitions, and a Registration has no namespace'
+                            - message: 'is not supported: resources cannot name peers,
+                                sameness groups or partitions, and a Registration
+                                has no namespace'
                               rule: self == ''
                           service:
                             description: Name of the target service.
@@ -3702,7 +3709,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   peer:
@@ -3710,7 +3717,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self == ''
                   samenessGroup:
@@ -3718,7 +3725,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self == ''
                   service:
@@ -3883,8 +3890,9 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: the mesh has no peers, sameness
-                              groups or partitions, and a Registration has no namespace'
+                          - message: 'is not supported: resources cannot name peers,
+                              sameness groups or partitions, and a Registration has
+                              no namespace'
                             rule: self in ['', 'default']
                         prefixRewrite:
                           description: Replacement for the matched path or path prefix.
@@ -4201,7 +4209,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness
+                      - message: 'is not supported: resources cannot name peers, sameness
                           groups or partitions, and a Registration has no namespace'
                         rule: self in ['', 'default']
                     requestHeaders:

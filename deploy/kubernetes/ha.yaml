@@ -1085,8 +1085,9 @@ spec:
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: the mesh has no peers, sameness
-                                groups or partitions, and a Registration has no namespace'
+                            - message: 'is not supported: resources cannot name peers,
+                                sameness groups or partitions, and a Registration
+                                has no namespace'
                               rule: self in ['', 'default']
                           passiveHealthCheck:
                             description: Settings for temporarily ejecting failing
@@ -2289,7 +2290,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   node:
@@ -2310,7 +2311,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   serviceId:
@@ -2376,8 +2377,8 @@ spec:
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:
-                - message: 'is not supported: the mesh has no peers, sameness groups
-                    or partitions, and a Registration has no namespace'
+                - message: 'is not supported: resources cannot name peers, sameness
+                    groups or partitions, and a Registration has no namespace'
                   rule: self in ['', 'default']
               service:
                 description: The service instance to register.
@@ -2424,7 +2425,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   partition:
@@ -2432,7 +2433,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   port:
@@ -2887,8 +2888,9 @@ spec:
                         maxLength: 253
                         type: string
                         x-kubernetes-validations:
-                        - message: 'is not supported: the mesh has no peers, sameness
-                            groups or partitions, and a Registration has no namespace'
+                        - message: 'is not supported: resources cannot name peers,
+                            sameness groups or partitions, and a Registration has
+                            no namespace'
                           rule: self in ['', 'default']
                       passiveHealthCheck:
                         description: Settings for temporarily ejecting failing instances.
@@ -2926,8 +2928,9 @@ spec:
                         maxLength: 253
                         type: string
                         x-kubernetes-validations:
-                        - message: 'is not supported: the mesh has no peers, sameness
-                            groups or partitions, and a Registration has no namespace'
+                        - message: 'is not supported: resources cannot name peers,
+                            sameness groups or partitions, and a Registration has
+                            no namespace'
                           rule: self == ''
                       protocol:
                         description: Protocol of the upstream.
@@ -2997,8 +3000,9 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: the mesh has no peers, sameness
-                              groups or partitions, and a Registration has no namespace'
+                          - message: 'is not supported: resources cannot name peers,
+                              sameness groups or partitions, and a Registration has
+                              no namespace'
                             rule: self in ['', 'default']
                         passiveHealthCheck:
                           description: Settings for temporarily ejecting failing instances.
@@ -3036,8 +3040,9 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: the mesh has no peers, sameness
-                              groups or partitions, and a Registration has no namespace'
+                          - message: 'is not supported: resources cannot name peers,
+                              sameness groups or partitions, and a Registration has
+                              no namespace'
                             rule: self == ''
                         protocol:
                           description: Protocol of the upstream.
@@ -3173,7 +3178,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                 required:
@@ -3253,7 +3258,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness
+                      - message: 'is not supported: resources cannot name peers, sameness
                           groups or partitions, and a Registration has no namespace'
                         rule: self in ['', 'default']
                     peer:
@@ -3261,7 +3266,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness
+                      - message: 'is not supported: resources cannot name peers, sameness
                           groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                     permissions:
@@ -3401,7 +3406,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness
+                      - message: 'is not supported: resources cannot name peers, sameness
                           groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                   required:
@@ -3559,7 +3564,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness
+                      - message: 'is not supported: resources cannot name peers, sameness
                           groups or partitions, and a Registration has no namespace'
                         rule: self == ''
                     service:
@@ -3592,16 +3597,18 @@ spec:
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: the mesh has no peers, sameness
-                                groups or partitions, and a Registration has no namespace'
+                            - message: 'is not supported: resources cannot name peers,
+                                sameness groups or partitions, and a Registration
+                                has no namespace'
                               rule: self in ['', 'default']
                           peer:
                             description: 'Cluster peer. Not supported: must be empty.'
                             maxLength: 253
                             type: string
                             x-kubernetes-validations:
-                            - message: 'is not supported: the mesh has no peers, sameness
-                                groups or partitions, and a Registration has no namespace'
+                            - message: 'is not supported: resources cannot name peers,
+                                sameness groups or partitions, and a Registration
+                                has no namespace'
                               rule: self == ''
                           service:
                             description: Name of the target service.
@@ -3732,7 +3739,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self in ['', 'default']
                   peer:
@@ -3740,7 +3747,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self == ''
                   samenessGroup:
@@ -3748,7 +3755,7 @@ spec:
                     maxLength: 253
                     type: string
                     x-kubernetes-validations:
-                    - message: 'is not supported: the mesh has no peers, sameness
+                    - message: 'is not supported: resources cannot name peers, sameness
                         groups or partitions, and a Registration has no namespace'
                       rule: self == ''
                   service:
@@ -3913,8 +3920,9 @@ spec:
                           maxLength: 253
                           type: string
                           x-kubernetes-validations:
-                          - message: 'is not supported: the mesh has no peers, sameness
-                              groups or partitions, and a Registration has no namespace'
+                          - message: 'is not supported: resources cannot name peers,
+                              sameness groups or partitions, and a Registration has
+                              no namespace'
                             rule: self in ['', 'default']
                         prefixRewrite:
                           description: Replacement for the matched path or path prefix.
@@ -4231,7 +4239,7 @@ spec:
                       maxLength: 253
                       type: string
                       x-kubernetes-validations:
-                      - message: 'is not supported: the mesh has no peers, sameness
+                      - message: 'is not supported: resources cannot name peers, sameness
                           groups or partitions, and a Registration has no namespace'
                         rule: self in ['', 'default']
                     requestHeaders:
