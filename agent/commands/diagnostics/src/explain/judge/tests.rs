@@ -219,6 +219,8 @@ fn reports_missing_registrations() {
             sidecar.proxy.upstreams[0].destination_peer = "east".to_owned();
             sidecar.proxy.upstreams[0].datacenter = "dc2".to_owned();
             facts.upstream.peer = "east".to_owned();
+            let node = &mut facts.source.endpoints.as_mut().unwrap()[0].node;
+            Arc::make_mut(node).datacenter = "dc1".to_owned();
         },
     );
     assert_fault_is_reported(Verdict::Unknown, "not visible without 'service:read'", |facts| {
