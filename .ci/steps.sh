@@ -7,6 +7,16 @@ refuse() {
   exit 2
 }
 
+# require_version NAME MINIMUM COMMAND...: refuses the run unless the command prints this version or a newer one.
+require_version() {
+  local name=$1 minimum=$2 output
+  shift 2
+  output=$("$@" 2> /dev/null) || output=
+  [[ $output =~ [0-9]+(\.[0-9]+)* ]] || refuse "'$*' prints no version; put $name $minimum or newer on PATH"
+  printf '%s\n' "$minimum" "${BASH_REMATCH[0]}" | sort --check=quiet --version-sort ||
+    refuse "$name has version ${BASH_REMATCH[0]}; put $name $minimum or newer on PATH"
+}
+
 clock() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); }
 report_row() { printf '%-12s %6s %6s %6s  %s\n' "$@" >> "$logs/times"; }
 

@@ -45,6 +45,28 @@ fn failed_step_ends_the_run() {
 }
 
 #[test]
+fn old_or_missing_tool_is_refused() {
+    let check = |command: &str| {
+        let script = format!(r#"source "$0"; require_version Go 1.27 {command}"#);
+        let mut bash = Command::new("bash");
+        bash.args(["-euc", &script]).arg(repository_file(".ci/steps.sh"));
+        let output = deadline::output(&mut bash).unwrap();
+        (output.status.code(), String::from_utf8(output.stderr).unwrap())
+    };
+    for version in ["1.27", "1.27.5", "1.100.0", "2"] {
+        let command = format!("echo go version go{version} linux/amd64");
+        assert_eq!(check(&command), (Some(0), String::new()), "{version}");
+    }
+    for (command, problem) in [
+        ("echo go version go1.9.7 linux/amd64", "Go has version 1.9.7"),
+        ("absent-go2 version", "'absent-go2 version' prints no version"),
+    ] {
+        let error = format!(".ci/run: {problem}; put Go 1.27 or newer on PATH\n");
+        assert_eq!(check(command), (Some(2), error));
+    }
+}
+
+#[test]
 fn variables_that_narrow_the_run_are_refused() {
     // The copy has no other scripts, so a missing refusal cannot start a build.
     let dir = tempfile::tempdir().unwrap();
