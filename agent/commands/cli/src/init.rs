@@ -17,14 +17,14 @@ use anyhow::{bail, ensure};
 use lictor_api::contract::{DEFAULT_DATACENTER, DEFAULT_DOMAIN};
 use serde_json::{Value, json};
 
-pub use self::agents::{STRICT_LEAF_CERT_TTL, STRICT_QUOTAS};
+pub use self::agents::{LEAF_CERT_TTL, QUOTAS};
 use super::{
     Subcommand, keygen, output,
     tls::{ca, cert},
 };
 use agents::{
-    Agent, CA_ENCRYPTION_KEY_FILE, CERTIFICATE_VALIDITY_DAYS, Datacenter, Profile, folder_rows,
-    random_uuid,
+    Agent, CA_ENCRYPTION_KEY_FILE, CERTIFICATE_VALIDITY_DAYS, Datacenter, ServerSettings,
+    folder_rows, random_uuid,
 };
 use files::{CA_FOLDER, GeneratedFile, MANAGEMENT_TOKEN_FILE};
 
@@ -46,8 +46,8 @@ pub struct InitCommand {
     /// Address of a server for the new agents to join; repeatable
     #[arg(long)]
     retry_join: Vec<String>,
-    /// Security profile: consul (the default), or strict for a mesh that several teams share
-    #[arg(long, value_parser = ["consul", "strict"])]
+    /// Deprecated, has no effect
+    #[arg(long, hide = true)]
     profile: Option<String>,
     /// Add a client agent with this node name to an existing directory
     #[arg(long)]
@@ -69,8 +69,8 @@ impl Subcommand for InitCommand {
     const DETAILS: &'static str = "\
 Generates a CA, certificates, a gossip key, tokens and one configuration folder per agent. Agents
 started from these folders use TLS, encrypt gossip, and deny everything that is not allowed by a
-token or an intention. The strict profile adds the rules that separate teams, and storage quotas.
-Servers encrypt their stored data with the key in ca-encryption.key.
+token or an intention. Servers limit their stored data with quotas, and encrypt it with the key in
+ca-encryption.key. The certificates of services last 24 hours.
 
 The CA stays offline. For a cluster whose certificates renew automatically, use
 'lictor cluster create'.
@@ -79,13 +79,18 @@ The CA stays offline. For a cluster whose certificates renew automatically, use
 script that creates the new ACL tokens. Run it on a server of the primary datacenter.
 
 Examples:
-  lictor init -profile strict cluster
+  lictor init cluster
   lictor init -servers 3 -retry-join 10.0.0.1 -retry-join 10.0.0.2 -retry-join 10.0.0.3 cluster
   lictor init -add-client web-1 cluster
   lictor init -add-datacenter dc2 -servers 1 -retry-join 10.1.0.1 cluster
   lictor init -add-client web-2 -datacenter dc2 cluster";
 
     async fn run(self) -> anyhow::Result<ExitCode> {
+        if self.profile.is_some() {
+            output::print_error_line(
+                "Warning: -profile is deprecated and has no effect: all security rules always apply",
+            );
+        }
         output::print_line(self.execute()?);
         Ok(ExitCode::SUCCESS)
     }
@@ -137,12 +142,10 @@ impl InitCommand {
         for (flag, is_given) in unused.iter().copied() {
             ensure!(!is_given, "-{flag} has no effect with -{mode}; remove it");
         }
-        for (flag, value) in [("domain", &self.domain), ("profile", &self.profile)] {
-            ensure!(
-                value.is_none(),
-                "-{flag} has no effect with -{mode}, which keeps the cluster's {flag}; remove it"
-            );
-        }
+        ensure!(
+            self.domain.is_none(),
+            "-domain has no effect with -{mode}, which keeps the cluster's domain; remove it"
+        );
         for (flag, addresses) in
             [("retry-join", &self.retry_join), ("retry-join-wan", &self.retry_join_wan)]
         {
@@ -203,10 +206,6 @@ impl InitCommand {
             ca_certificate: authority.certificate.clone(),
             issuer,
         };
-        let profile = match self.profile.as_deref() {
-            Some("strict") => Profile::strict(),
-            _ => Profile::default(),
-        };
         let management = random_uuid();
         let initial = initial_tokens(&datacenter, servers.iter().chain(clients));
 
@@ -215,10 +214,14 @@ impl InitCommand {
             GeneratedFile::new(CA_FOLDER, &ca, authority.certificate),
             GeneratedFile::new(CA_FOLDER, &ca_key, authority.key),
         ];
-        generated.extend(datacenter.server_files(servers, &profile, |config| {
-            config["acl"]["tokens"]["initial_management"] = management.clone().into();
-            config["acl"]["initial_tokens"] = initial.clone().into();
-        })?);
+        generated.extend(datacenter.server_files(
+            servers,
+            &ServerSettings::default(),
+            |config| {
+                config["acl"]["tokens"]["initial_management"] = management.clone().into();
+                config["acl"]["initial_tokens"] = initial.clone().into();
+            },
+        )?);
         generated.extend(datacenter.client_files(clients)?);
         Ok(generated)
     }

@@ -123,20 +123,21 @@ fn render(node: &str, dir: &Path, enrollment: &Enrollment) -> Value {
     set_credentials(&mut config, enrollment);
     if let Some(server) = &enrollment.server {
         add_server_settings(&mut config, dir, server);
+        if enrollment.allows_plaintext {
+            config["security"]["allow_plaintext"] = json!(true);
+        }
     }
     config
 }
 
 fn add_server_settings(config: &mut Value, dir: &Path, server: &ServerEnrollment) {
-    let security = server.security.as_ref().map(
-        |it| json!({ "profile": it.profile, "except": it.except, "mesh_gateways": it.mesh_gateways }),
-    );
+    let mesh_gateways = server.security.as_ref().map(|security| &security.mesh_gateways);
     let key_file = server.encryption_keys.as_ref().map(|_| dir.join(ENCRYPTION_KEY_FILE));
     config["auto_encrypt"] = json!({ "allow_tls": true, "allow_join": true });
     for (key, value) in [
         ("bootstrap_expect", json!(Some(server.bootstrap_expect).filter(|it| *it > 0))),
         ("retry_join_wan", json!(server.retry_join_wan)),
-        ("security", json!(security)),
+        ("security.mesh_gateways", json!(mesh_gateways.filter(|names| !names.is_empty()))),
         ("limits.quotas", json!(server.quotas)),
         ("acl.enable_token_replication", json!(server.replicates_tokens.then_some(true))),
         ("acl.tokens.initial_management", json!(server.management_token)),
@@ -152,5 +153,30 @@ fn add_server_settings(config: &mut Value, dir: &Path, server: &ServerEnrollment
         if !value.is_null() {
             *key.split('.').fold(&mut *config, |block, name| &mut block[name]) = value;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_api::types::security::SecuritySettings;
+
+    use super::*;
+
+    fn security_block(gateways: &[&str], allows_plaintext: bool, is_server: bool) -> Value {
+        let mesh_gateways = gateways.iter().map(|name| (*name).to_owned()).collect();
+        let security = Some(SecuritySettings { mesh_gateways, ..SecuritySettings::default() });
+        let server = is_server.then_some(ServerEnrollment { security, ..<_>::default() });
+        let enrollment = Enrollment { server, allows_plaintext, ..Enrollment::default() };
+        render("node", Path::new("/etc/consul.d"), &enrollment)["security"].take()
+    }
+
+    #[test]
+    fn only_servers_get_the_security_settings_that_are_set() {
+        assert_eq!(security_block(&[], false, true), Value::Null);
+        assert_eq!(security_block(&["border"], true, false), Value::Null);
+        assert_eq!(
+            security_block(&["border"], true, true),
+            json!({ "mesh_gateways": ["border"], "allow_plaintext": true })
+        );
     }
 }

@@ -6,14 +6,11 @@ use anyhow::ensure;
 use lictor_api::{
     GoDuration, Secret,
     contract::{DEFAULT_DATACENTER, DEFAULT_DOMAIN},
-    types::{
-        join::{Enrollment, JOINABLE_NAME_RULE, ServerEnrollment, is_joinable_name},
-        security::{Profile, SecuritySettings},
-    },
+    types::join::{Enrollment, JOINABLE_NAME_RULE, ServerEnrollment, is_joinable_name},
 };
 use lictor_cli::{
     Subcommand,
-    init::{STRICT_LEAF_CERT_TTL, STRICT_QUOTAS},
+    init::{LEAF_CERT_TTL, QUOTAS},
     keygen, output,
     tls::check_name,
 };
@@ -53,7 +50,7 @@ impl Subcommand for CreateCommand {
     const ABOUT: &'static str = "Start the first server of a secure cluster";
     const DETAILS: &'static str = "\
 Generates the keys and the configuration, starts the server, and prints the commands for the other
-machines. The cluster has ACLs, TLS, gossip encryption, default deny and the strict profile. All
+machines. The cluster has ACLs, TLS, gossip encryption, default deny and storage quotas. All
 certificates renew by themselves, so every server has the CA's key. For an offline CA, use 'lictor
 init'.
 
@@ -106,9 +103,8 @@ impl CreateCommand {
             encryption_keys: Some(key()?),
             management_token: Some(token()),
             bootstrap_expect: self.servers,
-            security: Some(SecuritySettings { profile: Profile::Strict, ..<_>::default() }),
-            quotas: STRICT_QUOTAS.into_iter().map(|(key, limit)| (key.to_owned(), limit)).collect(),
-            leaf_cert_ttl: STRICT_LEAF_CERT_TTL.parse()?,
+            quotas: QUOTAS.into_iter().map(|(key, limit)| (key.to_owned(), limit)).collect(),
+            leaf_cert_ttl: LEAF_CERT_TTL.parse()?,
             cert_ttl: self.cert_ttl,
             node_token_ttl: self.node_token_ttl,
             ..ServerEnrollment::default()

@@ -94,7 +94,7 @@ pub(super) fn datacenter(command: &InitCommand, name: &str) -> anyhow::Result<St
 
     let (servers, clients) = command.agents(&format!("{dc}-"));
     let replication = random_uuid();
-    let mut generated = datacenter.server_files(&servers, &source.profile(), |config| {
+    let mut generated = datacenter.server_files(&servers, &source.settings(), |config| {
         config["retry_join_wan"] = json!(wan);
         config["acl"]["enable_token_replication"] = true.into();
         config["acl"]["enable_token_persistence"] = true.into();

@@ -1,6 +1,6 @@
 //! Generates the folders of servers and client agents.
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::files::GeneratedFile;
 use crate::{keygen, output, tls::cert};
@@ -13,9 +13,10 @@ pub(super) const CA_ENCRYPTION_KEY_FILE: &str = "ca-encryption.key";
 /// Validity of the agent certificates, in days.
 pub(super) const CERTIFICATE_VALIDITY_DAYS: u64 = 365;
 
-/// The chart sets the same lifetime and quotas for the strict profile.
-pub const STRICT_LEAF_CERT_TTL: &str = "24h";
-pub const STRICT_QUOTAS: [(&str, usize); 5] = [
+/// Lifetime of the services' certificates in a cluster from `init` or `cluster create`.
+pub const LEAF_CERT_TTL: &str = "24h";
+/// The `limits.quotas` of such a cluster. The chart sets the same.
+pub const QUOTAS: [(&str, usize); 5] = [
     ("kv_bytes", 64 << 20),
     ("nodes", 10_000),
     ("services", 100_000),
@@ -59,33 +60,26 @@ pub(super) fn folder_rows(servers: &[Agent], clients: &[Agent]) -> Vec<Vec<Strin
     rows.into_iter().flatten().collect()
 }
 
-/// The server settings of a security profile. The values are written to the configuration as is.
+/// The server settings that a secondary copies from its primary. They are written as is.
 #[derive(Default)]
-pub(super) struct Profile {
-    pub security: Option<Value>,
+pub(super) struct ServerSettings {
+    /// The keys of the `security` block.
+    pub security: Map<String, Value>,
+    /// [`LEAF_CERT_TTL`] if absent.
     pub leaf_cert_ttl: Option<Value>,
+    /// [`QUOTAS`] if absent.
     pub quotas: Option<Value>,
 }
 
-impl Profile {
-    pub(super) fn strict() -> Self {
-        Self {
-            security: Some(json!({ "profile": "strict" })),
-            leaf_cert_ttl: Some(json!(STRICT_LEAF_CERT_TTL)),
-            quotas: Some(STRICT_QUOTAS.into_iter().collect()),
-        }
-    }
-
+impl ServerSettings {
     fn apply(&self, config: &mut Value) {
-        if let Some(security) = &self.security {
-            config["security"] = security.clone();
+        if !self.security.is_empty() {
+            config["security"] = self.security.clone().into();
         }
-        if let Some(ttl) = &self.leaf_cert_ttl {
-            config["connect"]["ca_config"] = json!({ "leaf_cert_ttl": ttl });
-        }
-        if let Some(quotas) = &self.quotas {
-            config["limits"]["quotas"] = quotas.clone();
-        }
+        config["connect"]["ca_config"]["leaf_cert_ttl"] =
+            self.leaf_cert_ttl.clone().unwrap_or_else(|| json!(LEAF_CERT_TTL));
+        config["limits"]["quotas"] =
+            self.quotas.clone().unwrap_or_else(|| QUOTAS.into_iter().collect());
     }
 }
 
@@ -116,7 +110,7 @@ impl Datacenter {
     pub(super) fn server_files(
         &self,
         servers: &[Agent],
-        profile: &Profile,
+        settings: &ServerSettings,
         add_role: impl Fn(&mut Value),
     ) -> anyhow::Result<Vec<GeneratedFile>> {
         let key = keygen::generate_gossip_key()?.expose_base64();
@@ -127,7 +121,7 @@ impl Datacenter {
             config["bootstrap_expect"] = servers.len().into();
             config["default_intention_policy"] = "deny".into();
             config["connect"] = json!({ "ca_encryption_key_file": CA_ENCRYPTION_KEY_FILE });
-            profile.apply(&mut config);
+            settings.apply(&mut config);
             files.push(GeneratedFile::new(
                 &server.name,
                 CA_ENCRYPTION_KEY_FILE,

@@ -5,10 +5,10 @@ use std::{fs, path::Path};
 use anyhow::{Context, bail};
 use lictor_api::text_file;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::{
-    agents::{CONFIG_FILE, Datacenter, Profile},
+    agents::{CONFIG_FILE, Datacenter, ServerSettings},
     files::{CA_FOLDER, ca_file_names},
 };
 use crate::tls::cert;
@@ -26,7 +26,7 @@ pub(super) struct ServerConfig {
     pub retry_join: Vec<String>,
     encrypt: String,
     acl: Acl,
-    security: Option<Value>,
+    security: Option<Map<String, Value>>,
     connect: Option<Connect>,
     limits: Option<Limits>,
 }
@@ -93,10 +93,13 @@ fn read_config(dir: &Path, folder: &str) -> anyhow::Result<ServerConfig> {
 }
 
 impl ServerConfig {
-    pub(super) fn profile(&self) -> Profile {
+    pub(super) fn settings(&self) -> ServerSettings {
         let ca_config = self.connect.as_ref().and_then(|connect| connect.ca_config.as_ref());
-        Profile {
-            security: self.security.clone(),
+        let mut security = self.security.clone().unwrap_or_default();
+        // These keys have no effect, and would cause a warning on each new server.
+        security.retain(|key, _| !matches!(key.as_str(), "profile" | "except"));
+        ServerSettings {
+            security,
             leaf_cert_ttl: ca_config.and_then(|config| config.leaf_cert_ttl.clone()),
             quotas: self.limits.as_ref().and_then(|limits| limits.quotas.clone()),
         }

@@ -88,10 +88,41 @@ fn new_cluster_uses_defaults() {
     assert!(!dir.join("client-1").exists());
 }
 
+fn assert_has_quotas_and_short_certificates(dir: &Path, folder: &str) {
+    let server = load(dir, folder);
+    assert_eq!(server.connect.ca.leaf_cert_ttl.0.as_secs(), 24 * 3600);
+    assert_eq!((server.limits.quotas.kv_bytes, server.limits.quotas.nodes), (64 << 20, 10_000));
+}
+
+#[test]
+fn servers_have_quotas_and_short_certificates_with_any_profile_flag() {
+    for flags in ["", "-profile consul", "-profile strict"] {
+        let (_temp, dir) = cluster(flags);
+        assert_has_quotas_and_short_certificates(&dir, "server-1");
+        assert!(config(&dir, "server-1")["security"].is_null(), "{flags}");
+    }
+}
+
+#[test]
+fn extends_directory_with_security_profile_and_without_quotas() {
+    let (_temp, dir) = cluster("-retry-join a");
+    let mut primary = config(&dir, "server-1");
+    primary.as_object_mut().unwrap().remove("limits");
+    primary["connect"].as_object_mut().unwrap().remove("ca_config");
+    primary["security"] =
+        json!({ "profile": "strict", "except": ["entry-share"], "mesh_gateways": ["border"] });
+    fs::write(dir.join("server-1/agent.json"), primary.to_string()).unwrap();
+
+    init(&dir, "-add-client web -profile strict").unwrap();
+    init(&dir, "-add-datacenter dc2 -retry-join b").unwrap();
+    assert!(config(&dir, "web")["security"].is_null());
+    assert_eq!(config(&dir, "dc2-server-1")["security"], json!({ "mesh_gateways": ["border"] }));
+    assert_has_quotas_and_short_certificates(&dir, "dc2-server-1");
+}
+
 #[test]
 fn added_client_matches_initial_client() {
-    let (_temp, dir) =
-        cluster("-clients 1 -datacenter East -domain mesh -profile strict -retry-join 10.0.0.1");
+    let (_temp, dir) = cluster("-clients 1 -datacenter East -domain mesh -retry-join 10.0.0.1");
     let printed = init(&dir, "-add-client web_1").unwrap();
     let (added, mut expected) = (config(&dir, "web_1"), config(&dir, "client-1"));
     let token = added["acl"]["tokens"]["agent"].as_str().unwrap();
@@ -110,7 +141,7 @@ fn added_client_matches_initial_client() {
 
 #[test]
 fn added_datacenter_is_a_secondary() {
-    let (_temp, dir) = cluster("-profile strict -retry-join 10.0.0.1:8301");
+    let (_temp, dir) = cluster("-retry-join 10.0.0.1:8301");
     let printed =
         init(&dir, "-add-datacenter DC2 -servers 3 -clients 1 -retry-join 10.1.0.1").unwrap();
     let (primary, server) = (config(&dir, "server-1"), config(&dir, "dc2-server-3"));
@@ -187,7 +218,6 @@ fn rejects_bad_input_without_changes() {
         ("-add-client a -domain consul", "-domain has no effect"),
         ("-add-client a -retry-join-wan a", "-retry-join-wan has no effect"),
         ("-retry-join-wan a", "-retry-join-wan has no effect"),
-        ("-add-datacenter dc3 -profile consul", "-profile has no effect"),
         ("-add-datacenter dc3 -datacenter dc1", "-datacenter has no effect"),
         ("-add-datacenter dc3", "needs -retry-join"),
         ("-add-datacenter dc.3 -retry-join c", "not a valid name"),

@@ -4,7 +4,10 @@ use lictor_api::{
     GoDuration, Secret,
     contract::{ROLE_SERVER, TAG_ROLE, server_name},
     text_file,
-    types::join::{Enrollment, ServerEnrollment},
+    types::{
+        join::{Enrollment, ServerEnrollment},
+        security::SecuritySettings,
+    },
 };
 use lictor_config::{RuntimeConfig, runtime::Quotas};
 use lictor_membership::{Member, MemberStatus, Pool};
@@ -40,6 +43,7 @@ impl Agent {
             node_token,
             acls_allow_by_default: config.acl.default_allow,
             intentions_allow_by_default: config.connect.default_allow,
+            allows_plaintext: config.security.allows_plaintext,
             server: None,
         };
         Ok(match grant {
@@ -57,7 +61,9 @@ impl Agent {
                     bootstrap_expect: Some(config.bootstrap_expect)
                         .filter(|it| *it > 1)
                         .unwrap_or(0),
-                    security: config.security.clone(),
+                    security: config.security.mesh_gateways.clone().map(|mesh_gateways| {
+                        SecuritySettings { mesh_gateways, ..SecuritySettings::default() }
+                    }),
                     ..shared_settings(&config)
                 };
                 Enrollment { server: Some(server), ..common(node_token) }
