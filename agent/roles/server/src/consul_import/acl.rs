@@ -88,13 +88,12 @@ impl Conversion {
                 return self.report.warn(ACL_POLICY, outcome, &named(&error));
             }
         };
-        if let Some(conflict) = &decoded.conflict {
-            self.report.warn(ACL_POLICY, NOT_WRITABLE, &named(conflict));
+        if let Some(error) = &decoded.unwritable {
+            self.report.warn(ACL_POLICY, NOT_WRITABLE, &named(error));
         }
-        let Some(warning) = decoded.warning() else { return };
-        if decoded.ignores_deny_rule {
-            self.report.warn_weaker(ACL_POLICY, "a deny rule has no effect", &named(&warning));
-        } else {
+        if let Some(error) = decoded.dropped_restriction() {
+            self.report.warn_weaker(ACL_POLICY, "a restriction has no effect", &named(error));
+        } else if let Some(warning) = decoded.warning() {
             self.report.warn(
                 ACL_POLICY,
                 "restored with rules that may not work as intended",

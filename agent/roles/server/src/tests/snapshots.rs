@@ -83,7 +83,7 @@ async fn restore_that_weakens_security_needs_consent() {
     let cluster = ClusterCommand { id: "c".to_owned(), feature_level: FEATURE_LEVEL };
     server.propose(Command::Cluster(cluster)).await.unwrap();
     server.propose(kv_set_command("replaced", "v")).await.unwrap();
-    let rules = r#"namespace "default" { key "a" { policy = "deny" } }"#;
+    let rules = r#"keys "a" { policy = "deny" }"#;
     let policy = serde_json::json!({"ID": "p", "Name": "limited", "Rules": rules});
     let archive = consul_archive(&consul_state(&[(19, policy)]));
     let upload = || UploadedArchive::Memory(archive.clone().into());

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use lictor_api::types::acl::{NodeIdentity, ServiceIdentity, TemplatedPolicy, Token};
 
-use super::{DefaultPolicy, Permissions, RuleTable, Rules, RulesError, identity};
+use super::{DecodedRules, DefaultPolicy, Permissions, RuleTable, Rules, RulesError, identity};
 use crate::state::acl::Acl;
 
 /// A policy of the token failed to parse, so the token's permissions are unknown.
@@ -26,6 +26,14 @@ struct IdentityGrants<'a> {
 /// Parses and compiles the rules of a policy.
 pub fn compile(text: &str) -> Result<Arc<RuleTable>, RulesError> {
     Ok(Arc::new(RuleTable::new([&Rules::parse(text)?])))
+}
+
+/// Returns the name of each stored policy with a restriction that does not apply, and the problem.
+pub fn dropped_restrictions(acl: &Acl) -> impl Iterator<Item = (String, RulesError)> {
+    acl.policies().into_iter().filter_map(|policy| {
+        let decoded = DecodedRules::decode(&policy.rules).ok()?;
+        decoded.dropped_restriction().map(|error| (policy.name.clone(), error.clone()))
+    })
 }
 
 /// Returns the permissions of `token` in `datacenter`. Deleted policies and roles grant nothing.

@@ -1,6 +1,7 @@
 //! The rules of an ACL policy (Consul "ACL Rules").
 
 mod decode;
+mod ignored;
 #[cfg(test)]
 mod tests;
 
@@ -73,9 +74,12 @@ pub struct Rules {
     pub capitalized: Vec<(Single, Level)>,
     /// Rules that match resources by name, such as `service "web" { policy = "read" }`.
     pub named: Vec<Rule>,
+    /// Service names whose intentions are denied without a rule for the service itself, each with
+    /// whether it is a prefix. They come from `namespace` and `partition` blocks.
+    pub denied_intentions: Vec<(String, bool)>,
 }
 
-/// Error returned by [`Rules::parse`].
+/// A reason why a policy cannot be parsed or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RulesError {
     /// The input is neither HCL nor JSON.
@@ -105,6 +109,60 @@ pub enum RulesError {
     /// An attribute is set twice, to different values.
     #[error("{at}: {key} appears twice with different values: keep one")]
     Repeated { at: Position, key: String },
+    /// A rule that denies or narrows access is in a place where it does not apply.
+    #[error("{at}: the restriction in \"{key}\" does not apply as written: {fix}")]
+    DroppedRestriction {
+        at: Position,
+        /// The key that causes the problem, shortened and escaped.
+        key: String,
+        fix: &'static str,
+    },
+    /// A deny rule is in a block whose other rules do not apply.
+    #[error("{at}: a deny rule is in a namespace or partition block: move it to the top level")]
+    ScopedDeny { at: Position },
+}
+
+impl Level {
+    /// Parses an access level such as `read`. COMPAT: case is ignored, so `Write` is valid.
+    fn from_text(text: &str) -> Option<Self> {
+        Some(match &*text.to_ascii_lowercase() {
+            "deny" => Self::Deny,
+            "read" => Self::Read,
+            "list" => Self::List,
+            "write" => Self::Write,
+            _ => return None,
+        })
+    }
+}
+
+impl Named {
+    /// Returns the resource of a lower-case key without its `_prefix` suffix.
+    fn from_key(key: &str) -> Option<Self> {
+        Some(match key {
+            "agent" => Self::Agent,
+            "event" => Self::Event,
+            "key" => Self::Key,
+            "node" => Self::Node,
+            "query" => Self::Query,
+            "service" => Self::Service,
+            "session" => Self::Session,
+            _ => return None,
+        })
+    }
+}
+
+impl Single {
+    /// Returns the resource of a lower-case key.
+    fn from_key(key: &str) -> Option<Self> {
+        Some(match key {
+            "acl" => Self::Acl,
+            "keyring" => Self::Keyring,
+            "mesh" => Self::Mesh,
+            "operator" => Self::Operator,
+            "peering" => Self::Peering,
+            _ => return None,
+        })
+    }
 }
 
 /// Formats the rules as HCL that [`Rules::parse`] accepts.
@@ -124,6 +182,12 @@ impl fmt::Display for Rules {
             if let Some(level) = intentions {
                 writeln!(f, "  intentions = \"{}\"", word(level))?;
             }
+            writeln!(f, "}}")?;
+        }
+        for (name, is_prefix) in &self.denied_intentions {
+            let prefix = if *is_prefix { "_prefix" } else { "" };
+            writeln!(f, "namespace \"default\" {{")?;
+            writeln!(f, "  service{prefix} {name:?} {{ intentions = \"deny\" }}")?;
             writeln!(f, "}}")?;
         }
         Ok(())

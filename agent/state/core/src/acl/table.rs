@@ -117,6 +117,9 @@ impl RuleTable {
                     table.add_rule(Resource::Intention, &rule.name, rule.is_prefix, level);
                 }
             }
+            for (name, is_prefix) in &rules.denied_intentions {
+                table.add_rule(Resource::Intention, name, *is_prefix, Level::Deny);
+            }
         }
         table
     }

@@ -118,14 +118,15 @@ async fn write_policy(
     respond_with_warning(&policy, warning)
 }
 
-/// Checks that the rules are valid and that every server can parse them. Returns their warning.
+/// Checks that the rules are valid, that they lose no restriction, and that every server can parse
+/// them. Returns their warning.
 ///
 /// The feature level is not tied to the Raft command, because a secondary datacenter with older
 /// servers must keep replicating ACLs, including the deletion of tokens.
 async fn validate_rules(cx: &Context, text: &str) -> Result<Option<String>, HttpError> {
-    let mut decoded = DecodedRules::decode(text).map_err(HttpError::AclRules)?;
-    if let Some(conflict) = decoded.conflict.take() {
-        return Err(HttpError::AclRules(conflict));
+    let decoded = DecodedRules::decode(text).map_err(HttpError::AclRules)?;
+    if let Some(error) = decoded.write_error() {
+        return Err(HttpError::AclRules(error.clone()));
     }
     if decoded.needs_lenient_parser {
         cx.server()?.wait_for_feature_level(LENIENT_ACL_RULES_LEVEL).await?;

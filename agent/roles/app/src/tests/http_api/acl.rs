@@ -305,6 +305,31 @@ async fn policy_with_ineffective_rule_is_stored_with_a_warning() {
 }
 
 #[tokio::test]
+async fn policy_that_would_drop_a_deny_is_neither_created_nor_updated() {
+    let agent = start_acl_agent(false).await;
+    let broad = r#"key_prefix "" { policy = "read" }"#;
+    let policy = json!({"Name": "keys", "Rules": broad});
+    let stored = agent.send_as_root("PUT /v1/acl/policy", policy).await.json();
+    let path = format!("/v1/acl/policy/{}", stored["ID"].as_str().unwrap());
+    let update = format!("PUT {path}");
+    for (rule, error) in [
+        (
+            r#"keys_prefix "secret/" { policy = "deny" }"#,
+            r#"2:25: the restriction in "keys_prefix""#,
+        ),
+        (r#"namespace "default" { acl = "deny" }"#, "2:23: a deny rule is in a namespace"),
+    ] {
+        for request in ["PUT /v1/acl/policy", update.as_str()] {
+            let policy = json!({"Name": "other", "Rules": format!("{broad}\n{rule}")});
+            let rejected = agent.send_as_root(request, policy).await;
+            assert!(rejected.text().contains(error), "{}", rejected.text());
+        }
+    }
+    assert_eq!(agent.as_bearer(ROOT_TOKEN, &format!("GET {path}"), "").await.json(), stored);
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn creates_reads_updates_and_deletes_acl_objects() {
     let agent = start_acl_agent(false).await;
     let policy = agent.send_as_root(

@@ -189,7 +189,8 @@ fn acl_objects_are_validated_like_writes() {
     let templates = json!([{"TemplateName": "builtin/workload-identity"}]);
     let (warnings, risks) = review(&[
         policy("typo", r#"keys "a" { policy = "read" }"#),
-        policy("scoped", r#"namespace "default" { key "a" { policy = "deny" } }"#),
+        policy("applied", r#"namespace "default" { key "a" { policy = "deny" } }"#),
+        policy("scoped", r#"namespace "shop" { key "a" { policy = "deny" } }"#),
         (ACL_TOKEN, json!({"AccessorID": "t", "SecretID": "s", "TemplatedPolicies": templates})),
         (
             ACL_TOKEN,
@@ -206,6 +207,7 @@ fn acl_objects_are_validated_like_writes() {
         assert!(warnings.contains(expected), "{expected}: {warnings}");
     }
     assert!(risks.contains("scoped (") && risks.contains("the anonymous token"), "{risks}");
+    assert!(warnings.contains("applied (") && !risks.contains("applied ("), "{risks}");
     assert_eq!(risks.lines().count(), 2, "{risks}");
 }
 

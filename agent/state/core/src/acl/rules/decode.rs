@@ -3,13 +3,17 @@
 //! COMPAT: Consul CE ignores unknown keys and accepts several forms that probably are mistakes.
 //! Running clusters depend on such policies, so each form has Consul's meaning and gets a warning.
 //!
-//! INVARIANT: no form grants more than in Consul, and nothing is ignored without a warning.
+//! INVARIANT: no form grants more than in Consul, and nothing is ignored without a warning. A
+//! policy that would lose a restriction still decodes, but cannot be written.
 
 use std::fmt;
 
 use lictor_hcl::{Body, Item, Position, Value};
 
-use super::{Level, Named, Rule, Rules, RulesError, Single};
+use super::{
+    Level, Named, Rule, Rules, RulesError, Single,
+    ignored::{IgnoredRule, Target, fold_key},
+};
 
 /// Maximum number of listed warnings, which have to fit into a response header.
 const MAX_WARNINGS: usize = 8;
@@ -23,18 +27,21 @@ const EXPECTED_LEVEL_STRING: &str = "a string: \"deny\", \"read\" or \"write\"";
 /// Error message fragment that describes the syntax of a rule for a named resource.
 const EXPECTED_RULE_BLOCK: &str = "a block with a name: NAME { policy = \"read\" }";
 
+const RULE_ATTRIBUTE_FIX: &str = "expected policy or, for services, intentions";
+const SENTINEL_FIX: &str = "lictor does not run Sentinel code, so remove it and narrow the rule";
+
 /// The rules of a policy, with the problems that did not prevent decoding.
 #[derive(Debug, Default)]
 pub struct DecodedRules {
     pub rules: Rules,
-    /// The first attribute that is set twice to different values. As in Consul, such a policy
-    /// cannot be written, but it keeps working if it is already stored.
-    pub conflict: Option<RulesError>,
+    /// The first form that works in a stored policy but cannot be written: an attribute that is set
+    /// twice to different values, or a deny in a `namespace` or `partition` block.
+    pub unwritable: Option<RulesError>,
     /// Whether servers below [`crate::feature_level::LENIENT_ACL_RULES_LEVEL`] may reject the text
     /// or read it differently.
     pub needs_lenient_parser: bool,
-    /// Whether a `deny` rule is in a block that only Consul applies, such as `namespace`.
-    pub ignores_deny_rule: bool,
+    /// The rules that do not apply, each with the error to report if it is a restriction.
+    ignored: Vec<(IgnoredRule, RulesError)>,
     warnings: Vec<String>,
     unlisted_warnings: usize,
 }
@@ -65,31 +72,58 @@ impl DecodedRules {
     pub fn decode(text: &str) -> Result<Self, RulesError> {
         let mut decoded = Self::default();
         let mut singles: Vec<(Single, Attribute)> = Vec::new();
-        for item in &lictor_hcl::parse(text)?.items {
+        let mut unknown = Vec::new();
+        let document = lictor_hcl::parse(text)?;
+        for item in &document.items {
             let key = decoded.normalize_key(item);
             let base = key.strip_suffix("_prefix").unwrap_or(&key);
-            if let Some(resource) = parse_unnamed_resource(&key) {
+            if let Some(resource) = Single::from_key(&key) {
                 let level = decoded.decode_single_level(item, &key, resource)?;
                 match singles.iter_mut().find(|(known, _)| *known == resource) {
                     Some((_, attribute)) => decoded.assign(attribute, item.position, &key, level),
                     None => singles.push((resource, Attribute { is_written: true, level })),
                 }
-            } else if let Some(resource) = parse_named_resource(base) {
+            } else if let Some(resource) = Named::from_key(base) {
                 let scope = RuleScope { key: &key, resource, is_prefix: base != key };
                 decoded.decode_block(&scope, item)?;
             } else {
-                decoded.warn_about_ignored_key(item, top_level_hint(base));
-                let is_consul_block = matches!(base, "identity" | "namespace" | "partition");
-                decoded.ignores_deny_rule |= is_consul_block && contains_deny(&item.value);
+                let hint = top_level_hint(base);
+                if matches!(base, "namespace" | "partition") {
+                    let effect = "grants nothing, and only its denies for \"default\" apply";
+                    decoded.warn(item.position, format_args!("\"{key}\" {effect}: {hint}"));
+                } else {
+                    decoded.warn_about_ignored_key(item, hint);
+                }
+                unknown.push((item, hint));
             }
         }
         decoded.rules.single = singles
             .into_iter()
             .filter_map(|(resource, attribute)| Some((resource, attribute.level?)))
             .collect();
+        for (item, fix) in unknown {
+            for rule in IgnoredRule::find_all(item) {
+                if rule.apply_deny(&mut decoded.rules) {
+                    decoded.unwritable.get_or_insert(RulesError::ScopedDeny { at: rule.at });
+                } else {
+                    decoded.ignore(rule, first_key(item), fix);
+                }
+            }
+        }
         let Rules { single, capitalized, .. } = &mut decoded.rules;
         capitalized.retain(|(resource, _)| single.iter().all(|(other, _)| other != resource));
         Ok(decoded)
+    }
+
+    /// Returns an error for a rule that does not apply although it denies access or narrows a
+    /// broader rule of the policy. Takes quadratic time in the worst case.
+    pub fn dropped_restriction(&self) -> Option<&RulesError> {
+        self.ignored.iter().find(|(rule, _)| rule.restricts(&self.rules)).map(|(_, error)| error)
+    }
+
+    /// Returns the reason why the policy cannot be created or updated with these rules.
+    pub fn write_error(&self) -> Option<&RulesError> {
+        self.dropped_restriction().or(self.unwritable.as_ref())
     }
 
     /// Returns all warnings as one line of ASCII text.
@@ -101,9 +135,9 @@ impl DecodedRules {
         }
     }
 
-    /// Returns the item's key in lower case. Consul compares keys with Unicode case folding.
+    /// Returns the item's key in lower case.
     fn normalize_key(&mut self, item: &Item) -> String {
-        let key = first_key(item).to_lowercase().replace('\u{17f}', "s");
+        let key = fold_key(first_key(item));
         self.needs_lenient_parser |= key != first_key(item);
         key
     }
@@ -151,8 +185,8 @@ impl DecodedRules {
     fn assign(&mut self, attribute: &mut Attribute, at: Position, key: &str, level: Option<Level>) {
         if attribute.is_written {
             self.warn(at, format_args!("{key} appears twice: keep one"));
-            if attribute.level != level && self.conflict.is_none() {
-                self.conflict = Some(RulesError::Repeated { at, key: key.to_owned() });
+            if attribute.level != level && self.unwritable.is_none() {
+                self.unwritable = Some(RulesError::Repeated { at, key: key.to_owned() });
             }
         }
         if attribute.level != Some(Level::Deny) {
@@ -169,11 +203,18 @@ impl DecodedRules {
                 .into_iter()
                 .flat_map(|body| &body.items)
                 .try_for_each(|entry| self.decode_entry(scope, entry)),
-            ([_, name], Value::Object(body)) => self.decode_rule(scope, at, name.as_str(), body),
+            ([_, name], Value::Object(body)) => {
+                self.decode_rule(scope, at, name.as_str(), body).map(drop)
+            }
             // Consul rejects a block with two labels, but accepts three or more.
             ([_, name, _, _, ..], Value::Object(body)) => {
                 self.warn(at, format_args!("only the first name of {} has an effect", scope.key));
-                self.decode_rule(scope, at, name.as_str(), body)
+                let level = self.decode_rule(scope, at, name.as_str(), body)?;
+                for other in &item.keys[2..] {
+                    let rule = scope.ignored_rule(at, other.as_str(), level);
+                    self.ignore(rule, scope.key, "write one block for each name");
+                }
+                Ok(())
             }
             _ => Err(scope.expected_block_error(at)),
         }
@@ -188,22 +229,27 @@ impl DecodedRules {
                 at,
                 format_args!("{key} has no name, so it applies to {name:?}: write {key} \"NAME\""),
             );
-            return self.decode_rule(scope, at, name, &Body { items: vec![entry.clone()] });
+            let level = self.decode_rule(scope, at, name, &Body { items: vec![entry.clone()] })?;
+            if level == Level::Deny {
+                self.ignore_restriction(at, key, "write a name between the key and the block");
+            }
+            return Ok(());
         }
         if entry.keys.len() != 1 {
             return Err(scope.expected_block_error(at));
         }
         let bodies = scope.bodies(at, &entry.value)?;
-        bodies.into_iter().try_for_each(|body| self.decode_rule(scope, at, name, body))
+        bodies.into_iter().try_for_each(|body| self.decode_rule(scope, at, name, body).map(drop))
     }
 
+    /// Decodes the body of a rule for `name`, and returns the rule's level.
     fn decode_rule(
         &mut self,
         scope: &RuleScope<'_>,
         at: Position,
         name: &str,
         body: &Body,
-    ) -> Result<(), RulesError> {
+    ) -> Result<Level, RulesError> {
         let RuleScope { key, resource, is_prefix } = *scope;
         // The rule is kept, because it covers the query template and the KV root with that name.
         if name.is_empty() && !is_prefix {
@@ -223,7 +269,12 @@ impl DecodedRules {
                 self.assign(&mut intentions, at, &word, level);
             } else {
                 first_unknown = first_unknown.or(Some(item));
-                self.warn_about_ignored_key(item, "expected policy or, for services, intentions");
+                self.warn_about_ignored_key(item, RULE_ATTRIBUTE_FIX);
+                if word == "sentinel" {
+                    self.ignore_restriction(at, &word, SENTINEL_FIX);
+                } else if IgnoredRule::find_all(item).iter().any(|rule| rule.level == Level::Deny) {
+                    self.ignore_restriction(at, first_key(item), RULE_ATTRIBUTE_FIX);
+                }
             }
         }
         let level = policy.level.ok_or_else(|| match first_unknown {
@@ -233,13 +284,32 @@ impl DecodedRules {
             None => scope.expected_block_error(at),
         })?;
         let (name, intentions) = (name.to_owned(), intentions.level);
+        // Before Consul 1.4, the empty name matched all names. Only a query can have that name.
+        let denies = level == Level::Deny || intentions == Some(Level::Deny);
+        if denies && name.is_empty() && !is_prefix && resource != Named::Query {
+            self.ignore_restriction(
+                at,
+                key,
+                "add _prefix to the key, so that \"\" covers all names",
+            );
+        }
         self.rules.named.push(Rule { resource, name, is_prefix, level, intentions });
-        Ok(())
+        Ok(level)
+    }
+
+    fn ignore(&mut self, rule: IgnoredRule, key: &str, fix: &'static str) {
+        let error = RulesError::DroppedRestriction { at: rule.at, key: quotable(key), fix };
+        self.ignored.push((rule, error));
+    }
+
+    /// Records a rule that does not apply, and that is a restriction in any policy.
+    fn ignore_restriction(&mut self, at: Position, key: &str, fix: &'static str) {
+        let (target, level) = (Target::Unknown, Level::Deny);
+        self.ignore(IgnoredRule { at, target, level, covers_default: true }, key, fix);
     }
 
     fn warn_about_ignored_key(&mut self, item: &Item, hint: &str) {
-        let characters = first_key(item).chars().take(MAX_QUOTED_CHARS);
-        let key: String = characters.flat_map(char::escape_default).collect();
+        let key = quotable(first_key(item));
         self.warn(item.position, format_args!("\"{key}\" grants and denies nothing: {hint}"));
     }
 
@@ -267,18 +337,20 @@ impl RuleScope<'_> {
         bodies.collect()
     }
 
+    fn ignored_rule(&self, at: Position, name: &str, level: Level) -> IgnoredRule {
+        let (resource, name) = (Some(self.resource), name.to_owned());
+        let target = Target::Named { resource, name, is_prefix: self.is_prefix };
+        IgnoredRule { at, target, level, covers_default: true }
+    }
+
     fn expected_block_error(&self, at: Position) -> RulesError {
         RulesError::Shape { at, key: self.key.to_owned(), expected: EXPECTED_RULE_BLOCK }
     }
 }
 
-fn contains_deny(value: &Value) -> bool {
-    match value {
-        Value::String(text) => text.eq_ignore_ascii_case("deny"),
-        Value::List(values) => values.iter().any(contains_deny),
-        Value::Object(body) => body.items.iter().any(|item| contains_deny(&item.value)),
-        Value::Null | Value::Bool(_) | Value::Number(_) => false,
-    }
+/// Returns the start of a key as ASCII text, for a message.
+fn quotable(key: &str) -> String {
+    key.chars().take(MAX_QUOTED_CHARS).flat_map(char::escape_default).collect()
 }
 
 fn first_key(item: &Item) -> &str {
@@ -294,42 +366,11 @@ fn attribute_text(item: &Item) -> Option<&str> {
     }
 }
 
-fn parse_unnamed_resource(key: &str) -> Option<Single> {
-    Some(match key {
-        "acl" => Single::Acl,
-        "keyring" => Single::Keyring,
-        "mesh" => Single::Mesh,
-        "operator" => Single::Operator,
-        "peering" => Single::Peering,
-        _ => return None,
-    })
-}
-
-fn parse_named_resource(key: &str) -> Option<Named> {
-    Some(match key {
-        "agent" => Named::Agent,
-        "event" => Named::Event,
-        "key" => Named::Key,
-        "node" => Named::Node,
-        "query" => Named::Query,
-        "service" => Named::Service,
-        "session" => Named::Session,
-        _ => return None,
-    })
-}
-
-/// Parses an access level such as `read`. COMPAT: case is ignored, so `Write` is valid.
+/// Parses the access level of the rule `key`. `list` is valid only with `lists`.
 fn parse_level(at: Position, key: &str, text: &str, lists: bool) -> Result<Level, RulesError> {
-    Ok(match &*text.to_ascii_lowercase() {
-        "deny" => Level::Deny,
-        "read" => Level::Read,
-        "write" => Level::Write,
-        "list" if lists => Level::List,
-        _ => {
-            let expected = if lists { EXPECTED_KEY_LEVELS } else { EXPECTED_LEVELS };
-            let (key, level) = (key.to_owned(), text.to_owned());
-            return Err(RulesError::Level { at, key, level, expected });
-        }
+    Level::from_text(text).filter(|level| lists || *level != Level::List).ok_or_else(|| {
+        let expected = if lists { EXPECTED_KEY_LEVELS } else { EXPECTED_LEVELS };
+        RulesError::Level { at, key: key.to_owned(), level: text.to_owned(), expected }
     })
 }
 
@@ -339,7 +380,7 @@ fn top_level_hint(key: &str) -> &'static str {
         "namespace" | "partition" => {
             "it is a Consul Enterprise block, so move its rules to the top level"
         }
-        "sentinel" | "identity" => "lictor does not have this feature",
+        "sentinel" | "identity" => "lictor does not have this feature, so remove it",
         "policy" => "it belongs inside a block, such as key \"NAME\" { policy = \"read\" }",
         _ => {
             "expected one of acl, agent, event, key, keyring, mesh, node, operator, peering, \
