@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    os::unix::fs::PermissionsExt,
     path::Path,
     process::{Command, Output},
     time::Duration,
@@ -130,6 +131,50 @@ fn init_creates_working_cluster_that_denies_by_default() {
     for log in [server.log(), client.log()] {
         assert!(!log.contains("[ERROR]") && !log.contains("open door"), "{log}");
     }
+}
+
+#[test]
+fn rotation_replaces_the_configured_management_token_and_its_file() {
+    let tokens = json!({ "initial_management": MANAGEMENT_TOKEN });
+    let agent = Agent::dev(
+        json!({ "acl": { "enabled": true, "default_policy": "deny", "tokens": tokens } }),
+    );
+    let run = |arguments: &str| -> Option<String> {
+        let mut command = Command::new(binary("lictor"));
+        command.args(arguments.split(' ')).current_dir(agent.dir());
+        command.env("CONSUL_HTTP_ADDR", format!("127.0.0.1:{}", agent.ports.http));
+        let output = command.env("CONSUL_HTTP_TOKEN_FILE", "link").output().unwrap();
+        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+    };
+    let works = |secret: &str| run(&format!("acl token list -token {}", secret.trim())).is_some();
+    let file = agent.dir().join("management.token");
+    fs::write(&file, MANAGEMENT_TOKEN).unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
+    std::os::unix::fs::symlink(&file, agent.dir().join("link")).unwrap();
+    within(Duration::from_secs(30), "the management token", || run("acl token list"));
+
+    // A directory in the place of the temporary file makes the write fail, even for root.
+    let obstacle = agent.dir().join("management.token.new");
+    fs::create_dir(&obstacle).unwrap();
+    let before = run("acl token list").unwrap();
+    assert_eq!(run("acl token rotate"), None);
+    assert_eq!(run("acl token list"), Some(before));
+    fs::remove_dir(obstacle).unwrap();
+
+    let printed = run("acl token rotate").unwrap();
+    let second = fs::read_to_string(&file).unwrap();
+    assert!(works(&second) && !printed.contains(second.trim()), "{printed}");
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o640);
+
+    let other = run("acl token create -policy-name global-management -format json").unwrap();
+    let other: serde_json::Value = serde_json::from_str(&other).unwrap();
+    let [accessor, secret] = ["AccessorID", "SecretID"].map(|key| other[key].as_str().unwrap());
+    let printed = run(&format!("acl token rotate -accessor-id {accessor}")).unwrap();
+    let third = printed.lines().find_map(|line| line.strip_prefix("SecretID:")).unwrap();
+    assert!(works(third) && !works(secret));
+    assert_eq!(fs::read_to_string(&file).unwrap(), second);
+    // The leader has seen several ACL changes since it could have recreated the first token.
+    assert!(!works(MANAGEMENT_TOKEN));
 }
 
 /// Secret of a token with the `global-read-only` policy.

@@ -12,6 +12,7 @@ pub mod login;
 mod print;
 pub mod template;
 mod token_deletion;
+pub mod token_rotation;
 pub mod tokens;
 
 use std::process::ExitCode;

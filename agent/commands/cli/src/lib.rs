@@ -154,6 +154,7 @@ pub static COMMANDS: &[CommandEntry] = &[
     acl::command_entry("acl token delete", "Delete a token"),
     acl::command_entry("acl token list", "List tokens"),
     acl::command_entry("acl token read", "Show a token"),
+    command_entry::<acl::token_rotation::RotateCommand>(),
     acl::command_entry("acl token update", "Update a token"),
     command_entry::<catalog::DatacentersCommand>(),
     command_entry::<catalog::NodesCommand>(),

@@ -4,8 +4,11 @@
 //! token is created last and marks the cluster as bootstrapped. A leader change midway therefore
 //! resumes the work, and the other initial tokens are not recreated if they are deleted later.
 //!
+//! Each configured management secret becomes a token once. The state remembers the secret, so the
+//! token stays deleted while a new secret in the configuration still restores access.
+//!
 //! An expired token is rejected from the moment it expires, whether or not it has been deleted.
-//! Deletion keeps the table small. Under the strict profile, it also revokes the certificates.
+//! Deletion keeps the table small, and revokes the token's certificates.
 
 use std::{
     sync::Arc,
@@ -19,9 +22,10 @@ use lictor_api::types::{
 use lictor_config::runtime::Acl;
 use lictor_core::{
     acl::identity::{self, InvalidIdentity},
+    feature_level::INITIAL_TOKEN_LEVEL,
     fsm::{AclCommand, Command},
     state::{
-        Topic, WatchSet,
+        State, Topic, WatchSet,
         acl::{SecretHash, StoredToken},
     },
 };
@@ -85,7 +89,23 @@ impl InitialTokens {
 }
 
 async fn create_and_expire_tokens(server: &Server, initial: &InitialTokens) {
-    let topics = WatchSet::from(Topic::Acl);
+    let mut topics = WatchSet::from(Topic::Acl);
+    // A new feature level changes this topic.
+    topics.add(Topic::Replication);
+    if let Some(token) = &initial.management
+        && server
+            .store()
+            .snapshot()
+            .acl
+            .deleted_initial_secrets()
+            .any(|hash| *hash == token.secret_hash)
+    {
+        tracing::info!(
+            target: "agent.server",
+            "acl.tokens.initial_management has no effect, because its token was deleted; remove the \
+             key, or set a new secret to create another management token"
+        );
+    }
     loop {
         // Register the watch before reading the state, so that no change is missed.
         let waiter = server.store().watch(&topics);
@@ -110,12 +130,10 @@ async fn create_and_expire_tokens(server: &Server, initial: &InitialTokens) {
             log_failure_and_back_off(server.propose(insert).await).await;
             continue;
         }
-        if let Some(token) = initial.management.as_ref().filter(is_missing) {
-            // Storing the management token also bootstraps the ACL system, so later bootstrap
-            // requests are rejected.
-            let (token, reset) = (Box::new(token.clone()), state.acl.bootstrap_index());
-            let bootstrap = Command::Acl(AclCommand::Bootstrap { token, reset });
-            log_failure_and_back_off(server.propose(bootstrap).await).await;
+        if let Some(token) = &initial.management
+            && let Some(command) = management_command(&state, token)
+        {
+            log_failure_and_back_off(server.propose(Command::Acl(command)).await).await;
             continue;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -140,10 +158,62 @@ async fn create_and_expire_tokens(server: &Server, initial: &InitialTokens) {
     }
 }
 
+/// Returns the command that the configured management token still needs. Creating the token also
+/// bootstraps the ACL system, so later bootstrap requests are rejected.
+fn management_command(state: &State, token: &StoredToken) -> Option<AclCommand> {
+    let (acl, hash) = (&state.acl, &token.secret_hash);
+    let token = || Box::new(token.clone());
+    if state.cluster.feature_level >= INITIAL_TOKEN_LEVEL {
+        let is_new = !acl.knows_initial_secret(hash);
+        return is_new.then(|| AclCommand::CreateInitialToken { token: token() });
+    }
+    let is_missing = acl.token_by_secret(hash).is_none();
+    is_missing.then(|| AclCommand::Bootstrap { token: token(), reset: acl.bootstrap_index() })
+}
+
 /// Logs a failed proposal and delays the next attempt.
 async fn log_failure_and_back_off(proposed: Result<bool, ServerError>) {
     if let Err(error) = proposed {
         tracing::warn!(target: "agent.server", %error, "failed to update ACL tokens");
         sleep(PROPOSAL_RETRY_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_core::{
+        fsm::{self, ClusterCommand},
+        state::watch::ChangedTopics,
+    };
+
+    use super::*;
+
+    fn apply(state: &mut State, command: Command) {
+        let index = state.raft_index() + 1;
+        fsm::apply(state, index, command, &mut ChangedTopics::default());
+    }
+
+    /// Applies the proposals of a leader with `secret` in its configuration. Returns whether the
+    /// token then exists.
+    fn lead(state: &mut State, secret: u8) -> bool {
+        let token = Token { accessor_id: secret.to_string(), ..Token::default() };
+        let token = StoredToken { token, secret_hash: [secret; 32], expires: None };
+        if let Some(command) = management_command(state, &token) {
+            apply(state, Command::Acl(command));
+        }
+        assert_eq!(management_command(state, &token), None, "the leader would propose forever");
+        state.acl.token_by_secret(&token.secret_hash).is_some()
+    }
+
+    #[test]
+    fn token_from_before_an_upgrade_stays_deleted_and_a_new_secret_works() {
+        let mut state = State::default();
+        assert!(lead(&mut state, 1));
+        assert!(!state.acl.knows_initial_secret(&[1; 32]), "older servers store no secrets");
+        let upgrade = ClusterCommand { id: "id".to_owned(), feature_level: INITIAL_TOKEN_LEVEL };
+        apply(&mut state, Command::Cluster(upgrade));
+        assert!(lead(&mut state, 1) && lead(&mut state, 2));
+        apply(&mut state, Command::Acl(AclCommand::DeleteTokens(vec!["1".into(), "2".into()])));
+        assert_eq!([1, 2, 3].map(|secret| lead(&mut state, secret)), [false, false, true]);
     }
 }

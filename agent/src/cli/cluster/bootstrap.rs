@@ -119,7 +119,7 @@ fn print_instructions(machine: &Machine, config: &RuntimeConfig, tokens: &[Creat
     tokens.iter().for_each(join_token::print_instructions);
     output::print_line(match config.acl.initial_management {
         Some(_) => format!(
-            "To manage the cluster, run on any server:\n\n  \
+            "To manage the cluster, run on this server:\n\n  \
              export CONSUL_HTTP_TOKEN_FILE={dir}/{MANAGEMENT_TOKEN_FILE}\n"
         ),
         None => format!("The management token of {} also works here.", config.primary_datacenter),

@@ -53,7 +53,6 @@ impl Agent {
                     server_ca: authority.ca.chain_pem(),
                     server_ca_key: Some(authority.ca.key_pem()),
                     encryption_keys: read_encryption_keys(&config).await?,
-                    management_token: config.acl.initial_management.clone(),
                     replication_token: self.acl.tokens().replication_token(),
                     replicates_tokens: config.acl.replicates_tokens,
                     retry_join_wan: config.join.wan.targets.clone(),

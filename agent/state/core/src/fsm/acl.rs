@@ -8,7 +8,10 @@ use lictor_api::types::acl::{ANONYMOUS_ACCESSOR, AuthMethod, BindingRule, Policy
 use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Response};
-use crate::state::{State, acl::StoredToken, watch::Change};
+use crate::{
+    feature_level::INITIAL_TOKEN_LEVEL,
+    state::{State, acl::StoredToken, watch::Change},
+};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum AclCommand {
@@ -64,6 +67,9 @@ pub enum AclCommand {
         /// deleted and recreated.
         method_index: u64,
     },
+    /// Remember the secret of the configured management token, and create the token unless that
+    /// secret is in use. Has no effect if the secret is remembered already.
+    CreateInitialToken { token: Box<StoredToken> },
 }
 
 pub(super) fn apply(state: &mut State, change: &mut Change<'_>, command: AclCommand) -> Response {
@@ -73,6 +79,7 @@ pub(super) fn apply(state: &mut State, change: &mut Change<'_>, command: AclComm
         AclCommand::DeleteTokens(accessors) => {
             let mut deleted = false;
             for accessor in accessors.iter().filter(|accessor| *accessor != ANONYMOUS_ACCESSOR) {
+                remember_bootstrap_secret(state, accessor);
                 deleted |= state.acl.delete_token(change, accessor);
             }
             Response::Applied(deleted)
@@ -98,6 +105,39 @@ pub(super) fn apply(state: &mut State, change: &mut Change<'_>, command: AclComm
                 false => Response::Applied(false),
             }
         }
+        AclCommand::CreateInitialToken { token } => create_initial_token(state, change, *token),
+    }
+}
+
+fn create_initial_token(
+    state: &mut State,
+    change: &mut Change<'_>,
+    token: StoredToken,
+) -> Response {
+    let hash = token.secret_hash;
+    if state.acl.knows_initial_secret(&hash) {
+        return Response::Applied(false);
+    }
+    if state.acl.token_by_secret(&hash).is_none() {
+        let reset = state.acl.bootstrap_index();
+        let response = bootstrap_acls(state, change, token, reset);
+        if response != Response::Applied(true) {
+            return response;
+        }
+    }
+    state.acl.remember_initial_secret(hash);
+    Response::Applied(true)
+}
+
+/// Remembers the secret of a token that is about to be deleted, if that token has bootstrapped the
+/// cluster. The secret may be in the configuration of a server that has not led since the cluster
+/// reached [`INITIAL_TOKEN_LEVEL`].
+fn remember_bootstrap_secret(state: &mut State, accessor: &str) {
+    if state.cluster.feature_level >= INITIAL_TOKEN_LEVEL
+        && let Some(stored) = state.acl.token(accessor)
+        && stored.token.create_index == state.acl.bootstrap_index()
+    {
+        state.acl.remember_initial_secret(stored.secret_hash);
     }
 }
 

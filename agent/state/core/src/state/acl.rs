@@ -7,6 +7,7 @@
 //! INVARIANT: token secrets, policy names and role names are unique.
 
 mod auth_method;
+mod initial_secrets;
 pub mod join_token;
 pub mod shared;
 
@@ -51,6 +52,8 @@ pub struct Acl {
     pub(super) auth_methods: OrdMap<Arc<str>, Arc<AuthMethod>>,
     pub(super) binding_rules: OrdMap<Arc<str>, Arc<BindingRule>>,
     join_tokens: OrdMap<Arc<str>, Arc<join_token::StoredJoinToken>>,
+    /// The secrets that the configuration cannot turn into a token again, oldest first.
+    pub(super) initial_secrets: Arc<[SecretHash]>,
     /// Raft index of the last change to any ACL table.
     pub(super) index: u64,
     /// Raft index at which the ACL system was bootstrapped, or 0 if it has not been bootstrapped.

@@ -51,7 +51,7 @@ use super::{
     Acl, Catalog, CertificateAuthority, Claims, Cluster, ConfigEntries, Coordinates, Folded,
     GatewayRecords, Kv, ObservedCalls, OpenRoutes, PreparedQueries, Replication, RestoreBuffer,
     ServiceRoutes, Sessions, State,
-    acl::{StoredToken, join_token::StoredJoinToken},
+    acl::{SecretHash, StoredToken, join_token::StoredJoinToken},
     catalog::{ModificationIndexes, revoked::RevokedPods, virtual_address::VirtualAddress},
     gateway_record::SnapshotRow,
     holders::{HolderRow, Holders},
@@ -182,6 +182,9 @@ struct SnapshotBody {
     announced_acceptors: BTreeMap<String, Acceptor>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     peering_indexes: Option<PeeringIndexes>,
+    /// Omitted if empty, like `service_routes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    acl_initial_secrets: Vec<SecretHash>,
     /// Only archives have this field. See [`secrets`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sealed: Option<Bytes>,
@@ -245,6 +248,7 @@ impl State {
             imports: self.peerings.import_records(),
             announced_acceptors: self.peerings.announced().clone(),
             peering_indexes: self.peerings.stored_indexes(),
+            acl_initial_secrets: self.acl.initial_secrets.to_vec(),
             sealed: None,
         }
     }
@@ -442,6 +446,7 @@ impl SnapshotBody {
         (acl.index, acl.bootstrap_index) = (self.acl_index, self.acl_bootstrap_index);
         acl.load_auth_methods_and_rules(self.acl_auth_methods, self.acl_binding_rules);
         acl.load_join_tokens(self.join_tokens);
+        acl.initial_secrets = self.acl_initial_secrets.into();
         let service_routes = ServiceRoutes::from_records(self.service_routes);
         let gateway_records = GatewayRecords::from_rows(self.gateway_records);
         State {

@@ -38,7 +38,9 @@ pub(crate) async fn get_readiness(cx: Context, _: Request) -> Result<Response, H
         && cx.agent.acl.is_enabled()
         && initial.is_some_and(|token| {
             let acl = &server.store().snapshot().acl;
-            acl.bootstrap_index() == 0 && acl.token_by_secret(&token.secret_hash).is_none()
+            acl.bootstrap_index() == 0
+                && acl.token_by_secret(&token.secret_hash).is_none()
+                && !acl.knows_initial_secret(&token.secret_hash)
         });
     let missing = if !server.known_leader() {
         Some("no cluster leader")

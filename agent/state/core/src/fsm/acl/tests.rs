@@ -1,10 +1,11 @@
-//! Tests of the commands for auth methods, binding rules and logins.
+//! Tests of the commands for auth methods, binding rules, logins and the initial management token.
 
+use bytes::Bytes;
 use lictor_api::types::acl::Token;
 
 use super::*;
 use crate::{
-    fsm::{self, Command},
+    fsm::{self, Command, RestoreCommand},
     state::watch::ChangedTopics,
 };
 
@@ -40,6 +41,83 @@ impl TestStateMachine {
         let rule = BindingRule { id, auth_method, ..BindingRule::default() };
         self.apply(AclCommand::SetBindingRule { rule, replaces })
     }
+
+    fn at_level(level: u32) -> Self {
+        let mut cluster = Self::default();
+        cluster.0.cluster.feature_level = level;
+        cluster
+    }
+
+    /// Proposes a configured secret as a new leader does. Returns whether its token then exists.
+    fn configure(&mut self, secret: u8) -> bool {
+        self.apply(AclCommand::CreateInitialToken { token: management_token(secret) });
+        self.0.acl.token_by_secret(&[secret; 32]).is_some()
+    }
+
+    fn delete(&mut self, secret: u8) {
+        let deletion = AclCommand::DeleteTokens(vec![secret.to_string()]);
+        assert_eq!(self.apply(deletion), Response::Applied(true));
+    }
+
+    fn restore(&mut self, saved: &Self) {
+        let (id, data) = (String::new, Bytes::from(saved.0.to_snapshot().unwrap()));
+        let (length, checksum) = (data.len() as u64, crc32fast::hash(&data));
+        for command in [
+            RestoreCommand::Begin { id: id() },
+            RestoreCommand::Part { id: id(), number: 0, data },
+            RestoreCommand::Commit { id: id(), length, checksum, kept: Vec::new() },
+        ] {
+            let (index, command) = (self.0.raft_index() + 1, Command::Restore(command));
+            let response = fsm::apply(&mut self.0, index, command, &mut ChangedTopics::default());
+            assert_eq!(response, Response::Done);
+        }
+    }
+}
+
+fn management_token(secret: u8) -> Box<StoredToken> {
+    let token = Token { accessor_id: secret.to_string(), ..Token::default() };
+    Box::new(StoredToken { token, secret_hash: [secret; 32], expires: None })
+}
+
+#[test]
+fn configured_secret_becomes_a_token_only_once() {
+    let mut cluster = TestStateMachine::at_level(INITIAL_TOKEN_LEVEL);
+    assert!(cluster.configure(1));
+    assert_ne!(cluster.0.acl.bootstrap_index(), 0);
+    assert!(cluster.configure(2), "a new secret gives access to a bootstrapped cluster");
+    cluster.delete(1);
+    cluster.delete(2);
+    cluster.0 = State::from_snapshot(&cluster.0.to_snapshot().unwrap()).unwrap();
+    assert!(!cluster.configure(1) && !cluster.configure(2));
+}
+
+#[test]
+fn deletion_of_the_bootstrap_token_is_remembered_from_its_feature_level() {
+    for (level, is_remembered) in [(INITIAL_TOKEN_LEVEL - 1, false), (INITIAL_TOKEN_LEVEL, true)] {
+        let mut cluster = TestStateMachine::at_level(level);
+        cluster.apply(AclCommand::Bootstrap { token: management_token(1), reset: 0 });
+        cluster.apply(AclCommand::SetToken { token: management_token(2), replaces: false });
+        cluster.delete(1);
+        cluster.delete(2);
+        assert_eq!(cluster.0.acl.knows_initial_secret(&[1; 32]), is_remembered);
+        assert!(!cluster.0.acl.knows_initial_secret(&[2; 32]));
+    }
+}
+
+#[test]
+fn restore_keeps_configured_secrets_that_work_and_revives_no_others() {
+    let mut saved = TestStateMachine::at_level(INITIAL_TOKEN_LEVEL);
+    saved.configure(1);
+    saved.delete(1);
+    let mut cluster = TestStateMachine::at_level(INITIAL_TOKEN_LEVEL);
+    assert!([1, 2, 3].into_iter().all(|secret| cluster.configure(secret)));
+    cluster.delete(2);
+    cluster.restore(&saved);
+    assert_eq!([1, 2, 3].map(|secret| cluster.configure(secret)), [false, false, true]);
+
+    let mut older = TestStateMachine::at_level(INITIAL_TOKEN_LEVEL - 1);
+    older.restore(&saved);
+    assert!(!older.0.acl.knows_initial_secret(&[1; 32]));
 }
 
 #[test]

@@ -88,6 +88,7 @@ impl Acl {
             auth_methods: self.auth_methods.clone(),
             binding_rules: self.binding_rules.clone(),
             join_tokens: self.join_tokens.clone(),
+            initial_secrets: self.initial_secrets.clone(),
             index: self.index.max(copy.index),
             bootstrap_index,
             ..Self::from_records(tokens, policies, copy.roles().cloned().collect())

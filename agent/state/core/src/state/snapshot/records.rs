@@ -66,6 +66,7 @@ impl State {
             prepared_query_index: _,
             acl_index: _,
             acl_bootstrap_index: _,
+            acl_initial_secrets: _,
             claims_index: _,
             announced_acceptors: _,
             peering_indexes: _,

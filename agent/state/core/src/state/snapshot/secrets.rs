@@ -55,6 +55,7 @@ impl SnapshotBody {
     /// format: older archives have an empty table in place of an added one.
     fn swap_tables_with_secrets(&mut self, other: &mut Self) {
         swap(&mut self.acl_auth_methods, &mut other.acl_auth_methods);
+        swap(&mut self.acl_initial_secrets, &mut other.acl_initial_secrets);
         swap(&mut self.acl_tokens, &mut other.acl_tokens);
         swap(&mut self.ca, &mut other.ca);
         swap(&mut self.config_entries, &mut other.config_entries);
@@ -74,6 +75,7 @@ impl SnapshotBody {
             (stored.token.secret_id, stored.secret_hash) =
                 (Secret::default(), SecretHash::default());
         }
+        self.acl_initial_secrets.clear();
         if let Some(ca) = self.ca.as_mut().map(Arc::make_mut) {
             ca.signing_key = PrivateKeyPem::default();
             ca.config.vault = ca.config.vault.take().map(|it| it.with_hidden_credentials().into());

@@ -155,6 +155,7 @@ variants! { acl, ACL, AclCommand:
     AclCommand::SetBindingRule { .. } => "Acl.SetBindingRule",
     AclCommand::DeleteBindingRule(_) => "Acl.DeleteBindingRule",
     AclCommand::Login { .. } => "Acl.Login",
+    AclCommand::CreateInitialToken { .. } => "Acl.CreateInitialToken",
 }
 variants! { claim, CLAIM, ClaimCommand:
     ClaimCommand::Update(_) => "Claim.Update",

@@ -136,6 +136,12 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_join_samples(&mut script);
     push_gateway_tls_sample(&mut script);
     push_peering_samples(&mut script);
+    let token = from_json(json!({"AccessorID": "configured", "SecretID": "configured-secret"}));
+    let token = Box::new(StoredToken { token, secret_hash: [0xc0; 32], expires: None });
+    script.commands.push(Command::Acl(AclCommand::CreateInitialToken { token }));
+    script.commands.push(Command::SetAccessDefaults(from_json(
+        json!({"Servers": {"Acls": "allow", "DeniesCalls": true}, "Primary": "deny"}),
+    )));
     script.commands
 }
 
