@@ -317,10 +317,15 @@ impl PeerClient {
     }
 
     /// Connects to the peer's current address. On error, no request was sent.
-    async fn client(&self) -> Result<(SocketAddr, Client), Unreachable<TypeConfig>> {
+    async fn connect(&self) -> Result<(SocketAddr, Connection), Unreachable<TypeConfig>> {
         let (address, datacenter) = (self.address(), &self.peers.datacenter);
         let connection = self.peers.connections.connect(address, datacenter).await;
-        let connection = connection.map_err(|error| Unreachable::new(&error))?;
+        Ok((address, connection.map_err(|error| Unreachable::new(&error))?))
+    }
+
+    /// Like [`Self::connect`], but returns a client for the connection.
+    async fn client(&self) -> Result<(SocketAddr, Client), Unreachable<TypeConfig>> {
+        let (address, connection) = self.connect().await?;
         Ok((address, self.client_for_connection(connection)))
     }
 

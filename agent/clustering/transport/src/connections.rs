@@ -5,6 +5,11 @@
 //!
 //! An unresponsive connection is [dropped](Connections::forget) instead of awaited, because TCP
 //! retransmissions back off for a long time after a partition.
+//!
+//! A TLS connection ends when a certificate of either side expires. The pool [replaces](renewal)
+//! it before that.
+
+mod renewal;
 
 use std::{
     collections::HashMap,
@@ -22,6 +27,7 @@ use http::{
 };
 use hyper::{body::Incoming, client::conn::http2, rt::Executor};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use lictor_api::tls::Purpose;
 use lictor_runtime::Tasks;
 use parking_lot::Mutex;
 use tokio::{
@@ -30,9 +36,12 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_rustls::TlsConnector;
+use tokio_util::sync::CancellationToken;
 use tonic::{body::Body, codegen::Service};
 
+use self::renewal::{Lifetime, Renewal};
 use crate::{
+    expiry::{self, Expiring},
     network::{self, Dialer, Network, Stream},
     tls::InternalRpc,
 };
@@ -74,9 +83,26 @@ pub struct Connection {
     authority: Authority,
     /// Headers added to every request.
     headers: HeaderMap,
+    /// Set only for a pool's TLS connections.
+    lifetime: Option<Arc<Lifetime>>,
 }
 
 impl Connection {
+    /// Returns whether the pool has moved on, because a certificate of this connection expires
+    /// soon. Running calls continue until then, but a long stream should move to a new connection.
+    pub fn is_replaced(&self) -> bool {
+        self.lifetime.as_ref().is_some_and(|lifetime| lifetime.replaced.is_cancelled())
+    }
+
+    /// Returns a future that completes once [`Self::is_replaced`] is true. The future does not keep
+    /// the connection open.
+    pub fn replaced(&self) -> BoxFuture<'static, ()> {
+        match &self.lifetime {
+            Some(lifetime) => Box::pin(lifetime.replaced.clone().cancelled_owned()),
+            None => Box::pin(std::future::pending()),
+        }
+    }
+
     /// Sets the headers that this handle adds to every request.
     #[must_use]
     pub fn with_headers(self, headers: HeaderMap) -> Self {
@@ -211,9 +237,16 @@ impl Connections {
         if let Some((_, error)) = last.failed.as_ref().filter(|(when, _)| *when >= requested_at) {
             return Err(error.clone());
         }
-        let (pool, datacenter) = (self.separate(), datacenter.to_owned());
-        let new = Box::pin(async move { pool.open(address, &datacenter).await });
+        let (pool, name) = (self.separate(), datacenter.to_owned());
+        // Only an agent with `auto_encrypt` can answer a rejection with a new certificate.
+        let confirms = self.tls.uses_auto_encrypt();
+        let new = Box::pin(async move { pool.open(address, &name, confirms).await });
         let result = Box::pin(last.slow.race(&self.tasks, address, new)).await;
+        if let Ok(Connection { lifetime: Some(lifetime), .. }) = &result {
+            let (pool, slot) = (self.separate(), Arc::downgrade(&slot));
+            Renewal { pool, slot, address, datacenter: datacenter.to_owned() }
+                .start(lifetime.clone());
+        }
         last.open = result.clone().ok();
         last.failed = result.clone().err().map(|error| (Instant::now(), error));
         result
@@ -290,10 +323,13 @@ impl Connections {
         handshake(&self.tasks, stream, authority).await
     }
 
+    /// Opens a connection. With `confirms`, it also waits until the server has accepted this agent's
+    /// certificate.
     fn open<'a>(
         &'a self,
         address: SocketAddr,
         datacenter: &'a str,
+        confirms: bool,
     ) -> BoxFuture<'a, io::Result<Connection>> {
         Box::pin(async move {
             if self.tls.awaits_certificate()
@@ -302,35 +338,32 @@ impl Connections {
                 return Err(io::Error::other(problem));
             }
             let authority = address.to_string().parse().map_err(io::Error::other)?;
-            match self.dialer.connect(address).await? {
-                Stream::Tcp(stream) => match self.tls.connector(datacenter) {
-                    None => handshake(&self.tasks, stream, authority).await,
-                    Some((config, name)) => {
-                        let mut stream = TlsConnector::from(config).connect(name, stream).await?;
-                        // With TLS 1.3, a rejected client certificate is reported only on the first
-                        // read. Wait for that only with `auto_encrypt`, where the agent can request a
-                        // new certificate.
-                        if self.tls.uses_auto_encrypt()
-                            && let Err(error) = stream.fill_buf().await
-                        {
-                            if is_alert(&error) {
-                                self.tls.notify_rejected();
-                            }
-                            return Err(error);
-                        }
-                        let certificates =
-                            stream.get_ref().1.peer_certificates().unwrap_or_default();
-                        if !self.tls.accepts_server(datacenter, certificates) {
-                            return Err(io::Error::new(
-                                io::ErrorKind::PermissionDenied,
-                                NOT_A_SERVER_MESSAGE,
-                            ));
-                        }
-                        handshake(&self.tasks, stream, authority).await
-                    }
-                },
-                Stream::Other(stream) => handshake(&self.tasks, stream, authority).await,
+            let stream = match self.dialer.connect(address).await? {
+                Stream::Tcp(stream) => stream,
+                Stream::Other(stream) => return handshake(&self.tasks, stream, authority).await,
+            };
+            let own_end = self.tls.own_expiry();
+            let Some((config, name)) = self.tls.connector(datacenter) else {
+                return handshake(&self.tasks, stream, authority).await;
+            };
+            let mut stream = TlsConnector::from(config).connect(name, stream).await?;
+            // With TLS 1.3, a rejected client certificate is reported only on the first read.
+            if confirms && let Err(error) = stream.fill_buf().await {
+                if is_alert(&error) {
+                    self.tls.notify_rejected();
+                }
+                return Err(error);
             }
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            if !self.tls.accepts_server(datacenter, chain) {
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, NOT_A_SERVER_MESSAGE));
+            }
+            let peer_end = self.tls.peer_expiry(Purpose::Server, chain);
+            let closed = CancellationToken::new();
+            let stream = Expiring::new(stream, peer_end).reporting_close(closed.clone());
+            let lifetime = expiry::earlier(own_end, peer_end)
+                .map(|end| Arc::new(Lifetime { end, closed, replaced: CancellationToken::new() }));
+            Ok(Connection { lifetime, ..handshake(&self.tasks, stream, authority).await? })
         })
     }
 }
@@ -377,7 +410,13 @@ where
             tracing::debug!(error = &error as &dyn std::error::Error, "server connection ended");
         }
     });
-    Ok(Connection { sender, scheme: Scheme::HTTP, authority, headers: HeaderMap::new() })
+    Ok(Connection {
+        sender,
+        scheme: Scheme::HTTP,
+        authority,
+        headers: HeaderMap::new(),
+        lifetime: None,
+    })
 }
 
 /// Spawns hyper's per-stream tasks, such as sending a request body.

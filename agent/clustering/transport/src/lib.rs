@@ -5,7 +5,7 @@
 //! services to [`listener::serve`].
 //!
 //! INVARIANT: a peer's role is derived only from its verified certificate, before any service sees
-//! a call.
+//! a call. A connection ends when that certificate expires.
 
 #![forbid(unsafe_code)]
 
@@ -14,6 +14,7 @@ extern crate self as lictor_transport;
 
 pub mod connections;
 pub mod dial;
+mod expiry;
 pub mod listener;
 pub mod network;
 pub mod pinned;

@@ -7,6 +7,9 @@
 //! (`auto_encrypt.allow_tls`). Such an agent may call only [`RpcLimits::anonymous_paths`], and is
 //! disconnected after a short time.
 //!
+//! A connection ends when the peer's certificate expires. A peer that has renewed its certificate
+//! moves to a new connection earlier.
+//!
 //! Each client's resources are limited: connections per address, handshake time, and streams and
 //! bytes per connection.
 //!
@@ -20,12 +23,12 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use hyper::{body::Incoming, rt::Executor, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use lictor_api::server::v1::raft_server;
+use lictor_api::{server::v1::raft_server, tls::Purpose};
 use lictor_config::RuntimeConfig;
 use lictor_runtime::{
     Tasks,
@@ -44,6 +47,7 @@ use tonic::{Request, Status, codegen::Service, service::Routes};
 
 use crate::{
     connections::{CONNECTION_WINDOW_BYTES, MAX_STREAMS, STREAM_WINDOW_BYTES},
+    expiry::{self, Expiring},
     network::{Listener, Stream},
     tls::{InternalRpc, Role, is_tls},
 };
@@ -88,6 +92,17 @@ impl Caller {
         }
         tracing::warn!(address = %self.address, "rejected a server-only call from an agent without a server certificate");
         Err(Status::permission_denied(format!("a certificate for server.{datacenter} is required")))
+    }
+}
+
+/// The time at which a certificate of a call's connection expires, which ends that connection.
+#[derive(Debug, Clone, Copy)]
+pub struct ConnectionEnd(pub SystemTime);
+
+impl ConnectionEnd {
+    /// Returns the remaining lifetime of the connection of `request`, if it has a limit.
+    pub fn time_left<T>(request: &Request<T>) -> Option<Duration> {
+        request.extensions().get::<Self>()?.0.duration_since(SystemTime::now()).ok()
     }
 }
 
@@ -205,13 +220,13 @@ impl Server {
         };
         match stream {
             Stream::Tcp(stream) => self.serve_tcp(stream, address, slot).await,
-            Stream::Other(stream) => self.spawn(stream, Caller::without_tls(address), slot),
+            Stream::Other(stream) => self.spawn(stream, Caller::without_tls(address), None, slot),
         }
     }
 
     /// Spawns the task that serves an identified peer. Only servers make Raft calls, so the traffic
     /// of client agents stays off Raft's runtime.
-    fn spawn<S>(self: &Arc<Self>, stream: S, caller: Caller, slot: Slot)
+    fn spawn<S>(self: &Arc<Self>, stream: S, caller: Caller, end: Option<SystemTime>, slot: Slot)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -221,7 +236,7 @@ impl Server {
         };
         let server = Arc::clone(self);
         tasks.spawn(async move {
-            server.serve_connection(stream, caller).await;
+            server.serve_connection(stream, caller, end).await;
             drop(slot);
         });
     }
@@ -230,17 +245,21 @@ impl Server {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "connection ended early");
         }
+        let own_end = self.tls.own_expiry();
         match self.acceptor(&stream).await {
             Err(error) => tracing::debug!(%address, %error, "connection ended early"),
-            Ok(None) => self.spawn(stream, Caller::without_tls(address), slot),
+            Ok(None) => self.spawn(stream, Caller::without_tls(address), None, slot),
             Ok(Some(config)) => {
                 let accepted = tokio_rustls::TlsAcceptor::from(config).accept(stream);
                 match timeout(self.bounds.handshake, accepted).await {
                     Ok(Ok(stream)) => {
-                        let certificates = stream.get_ref().1.peer_certificates();
-                        let role = self.tls.role(certificates.unwrap_or_default());
+                        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+                        let role = self.tls.role(chain);
                         if role.is_agent() || self.tls.issues_certificates() {
-                            self.spawn(stream, Caller { address, role, is_plaintext: false }, slot);
+                            let peer_end = self.tls.peer_expiry(Purpose::Client, chain);
+                            let caller = Caller { address, role, is_plaintext: false };
+                            let end = expiry::earlier(own_end, peer_end);
+                            self.spawn(Expiring::new(stream, peer_end), caller, end, slot);
                         } else if let Some(connections) =
                             self.rejections.add("no agent", Instant::now())
                         {
@@ -271,8 +290,12 @@ impl Server {
         Ok(Some(config))
     }
 
-    async fn serve_connection<S>(self: &Arc<Self>, stream: S, caller: Caller)
-    where
+    async fn serve_connection<S>(
+        self: &Arc<Self>,
+        stream: S,
+        caller: Caller,
+        end: Option<SystemTime>,
+    ) where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let calls = CallExecutor { server: Arc::clone(self), next_is_raft: Arc::default() };
@@ -293,6 +316,9 @@ impl Server {
         }
         let service = service_fn(|mut request: http::Request<Incoming>| {
             request.extensions_mut().insert(caller.clone());
+            if let Some(end) = end {
+                request.extensions_mut().insert(ConnectionEnd(end));
+            }
             calls.next_is_raft.store(is_raft(request.uri().path()), Ordering::Relaxed);
             let mut routes = self.routes.clone();
             let may_call = is_known || self.bounds.anonymous_paths.contains(&request.uri().path());

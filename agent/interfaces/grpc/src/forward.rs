@@ -13,12 +13,12 @@
 //! returned only for requests that certainly had no effect. For example, a server that is leaving
 //! the cluster returns it for new requests and for reads in progress.
 
-use std::io;
+use std::{io, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use http::{HeaderName, HeaderValue, Method, Uri};
 use lictor_api::{
-    Secret,
+    GoDuration, Secret,
     error::{NO_LEADER, chain},
     query::Consistency,
     server::v1::{self, forward_server},
@@ -32,7 +32,11 @@ use lictor_core::state::{acl::SecretHash, view::View};
 use lictor_dns::truncate::Transport;
 use lictor_http::Api;
 use lictor_telemetry::metrics;
-use lictor_transport::{MAX_REQUEST_BYTES, listener::Caller, tls::Role};
+use lictor_transport::{
+    MAX_REQUEST_BYTES,
+    listener::{Caller, ConnectionEnd},
+    tls::Role,
+};
 use tonic::{Request, Response, Status};
 
 use super::{
@@ -58,7 +62,12 @@ impl Forward {
             metrics::RPC_REQUEST.increment();
             let caller = Caller::of(&request)?.clone();
             let datacenter = &self.api.agent.config.load().datacenter;
-            let request = to_request(request.into_inner(), &caller, datacenter)?;
+            let time_left = ConnectionEnd::time_left(&request);
+            let mut request = to_request(request.into_inner(), &caller, datacenter)?;
+            if let Some(time_left) = time_left {
+                let queries = self.api.agent.config.load().queries;
+                shorten_wait(&mut request, queries.default_wait, time_left);
+            }
             let leaving = || Status::failed_precondition("this server is leaving");
             if self.api.agent.leaving.is_cancelled() {
                 return Err(leaving());
@@ -299,4 +308,53 @@ fn to_request(
         request.set_origin(Origin { agent: message.node, client });
     }
     Ok(request)
+}
+
+/// Makes a blocking query return before its connection ends with a certificate. The HTTP client
+/// repeats the query as after any timeout, and so reaches the connection's replacement.
+fn shorten_wait(request: &mut lictor_http::Request, default: Duration, time_left: Duration) {
+    if !request.has("index") {
+        return;
+    }
+    let wait = match request.param("wait").filter(|text| !text.is_empty()) {
+        None => default,
+        Some(text) => match text.parse::<GoDuration>() {
+            Ok(wait) if wait.is_zero() => default,
+            Ok(wait) => wait.0,
+            // The endpoint reports the invalid value.
+            Err(_) => return,
+        },
+    };
+    // The other half is for the jitter and the response. A wait of 0 would select the default.
+    let limit = (time_left / 2).max(Duration::from_millis(100));
+    if wait > limit {
+        request.set_param("wait", &format!("{}ms", limit.as_millis()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocking_query_returns_before_its_connection_ends() {
+        let address = ([127, 0, 0, 1], 1).into();
+        let caller = Caller { address, role: Role::Client, is_plaintext: false };
+        for (query, seconds_left, expected) in [
+            ("index=1", 8, Some("4000ms")),
+            ("index=1&wait=0s", 8, Some("4000ms")),
+            ("index=1&wait=1m", 8, Some("4000ms")),
+            ("index=1&wait=1m", 0, Some("100ms")),
+            ("index=1&wait=3s", 8, Some("3s")),
+            ("index=1&wait=soon", 8, Some("soon")),
+            ("index=1", 3600, None),
+            ("stale", 8, None),
+        ] {
+            let (method, uri) = ("GET".to_owned(), format!("/v1/kv/a?{query}"));
+            let message = v1::HttpRequest { method, uri, ..v1::HttpRequest::default() };
+            let mut request = to_request(message, &caller, "dc1").unwrap();
+            shorten_wait(&mut request, Duration::from_secs(300), Duration::from_secs(seconds_left));
+            assert_eq!(request.param("wait"), expected, "{query}");
+        }
+    }
 }

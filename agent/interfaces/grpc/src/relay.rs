@@ -4,6 +4,7 @@
 //! does everything else. When the server's stream breaks, the sidecar's stream ends too. The
 //! sidecar then reconnects and may reach another server.
 
+mod handover;
 mod recovery;
 
 use std::{future::ready, sync::Arc};
@@ -138,7 +139,7 @@ impl Relay {
             }
             message.node = self.agent.config.load().node_name.clone();
             let end = self.add_policy(request.metadata_mut());
-            let response = self.client().await?.watch(request).await;
+            let response = handover::watch(self, request).await;
             let response =
                 response.inspect_err(|status| self.forget_if_rejected(&owner, status))?;
             self.accept_stream(&owner).await;
@@ -174,10 +175,14 @@ impl Relay {
                 authorized.clone().cancelled_owned().map(|()| reports).flatten_stream()
             });
             reporter.write_to(request.metadata_mut());
-            let response = TrafficClient::new(self.connect().await?).report(request).await?;
+            let connection = self.connect().await?;
+            let replaced = connection.replaced();
+            let response = TrafficClient::new(connection).report(request).await?;
             authorized.cancel();
             let shutdown = self.shutdown.clone().cancelled_owned();
-            Ok(Response::new(response.into_inner().take_until(shutdown).boxed()))
+            Ok(Response::new(
+                response.into_inner().take_until(shutdown).take_until(replaced).boxed(),
+            ))
         })
     }
 }

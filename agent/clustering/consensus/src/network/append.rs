@@ -70,7 +70,10 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
     let Some(first) = input.next().await else { return Ok(Box::pin(stream::empty())) };
-    let (address, mut client) = peer.client().await?;
+    let (address, connection) = peer.connect().await?;
+    // End the stream in order before its connection expires. openraft then opens the next one.
+    let input = input.take_until(connection.replaced());
+    let mut client = peer.client_for_connection(connection);
     let (term, input) = (first.vote.leader_id.term, MergedAppendRequests::new(&first, input));
     let first = peer.calls.advertised.encode(&first)?;
     let (queue, queued) = mpsc::channel(MAX_QUEUED_REQUESTS);

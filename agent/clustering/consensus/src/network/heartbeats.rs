@@ -15,7 +15,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use lictor_api::server::v1;
-use lictor_transport::connections::Connections;
+use lictor_transport::connections::{Connection, Connections};
 use openraft::{
     errors::{NetworkError, RPCError},
     raft::{AppendEntriesRequest, AppendError, AppendResult},
@@ -58,10 +58,12 @@ struct HeartbeatStreamKey {
 
 /// Both directions of a heartbeat stream.
 struct HeartbeatStream {
-    /// The parameters with which the stream was opened, or `None` if the stream shares the
-    /// connection that replicates log entries. Such a stream is not reused, so that the next
-    /// heartbeat does not queue behind entries.
-    call: Option<HeartbeatStreamKey>,
+    /// The parameters with which the stream was opened.
+    call: HeartbeatStreamKey,
+    /// The dedicated connection, or `None` if the stream shares the connection that replicates log
+    /// entries. Such a stream is not reused, so that the next heartbeat does not queue behind
+    /// entries.
+    own: Option<Connection>,
     queue: mpsc::Sender<v1::AppendRequest>,
     responses: Streaming<v1::AppendResponse>,
     /// Number of heartbeats without a response, including abandoned heartbeats.
@@ -124,8 +126,7 @@ impl PeerClient {
     ) -> RpcResult<HeartbeatStream> {
         let own = self.heartbeats.own.as_ref();
         let own = own.and_then(|own| own.connected(call.address, &self.peers.datacenter));
-        let call = own.is_some().then_some(call);
-        let mut client = match own {
+        let mut client = match own.clone() {
             Some(connection) => self.client_for_connection(connection),
             None => self.client().await?.1,
         };
@@ -133,7 +134,7 @@ impl PeerClient {
         let requests = stream::once(async { first }).chain(ReceiverStream::new(queued));
         let responses =
             client.append(requests).await.map_err(|status| to_network_error(&status))?;
-        Ok(HeartbeatStream { call, queue, responses: responses.into_inner(), pending: 1 })
+        Ok(HeartbeatStream { call, own, queue, responses: responses.into_inner(), pending: 1 })
     }
 }
 
@@ -166,7 +167,9 @@ impl HeartbeatState {
 
 impl HeartbeatStream {
     fn is_reusable(&self, call: &HeartbeatStreamKey) -> bool {
-        self.call.as_ref() == Some(call) && !self.queue.is_closed()
+        self.call == *call
+            && self.own.as_ref().is_some_and(|connection| !connection.is_replaced())
+            && !self.queue.is_closed()
     }
 
     /// Sends a heartbeat.

@@ -18,12 +18,12 @@ use arc_swap::ArcSwap;
 use lictor_api::{
     contract::server_name,
     error::NO_AGENT_CERTIFICATE,
-    tls::{Roots, certified_key, provider},
+    tls::{Purpose, Roots, certified_key, provider},
 };
 use lictor_config::{RuntimeConfig, runtime::TlsProtocol};
 use parking_lot::{Mutex, MutexGuard};
 use rustls::{ClientConfig, ServerConfig, client::Resumption, server::NoServerSessionStorage};
-use rustls_pki_types::{CertificateDer, ServerName};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::{
     net::TcpStream,
     sync::{Notify, watch},
@@ -37,6 +37,7 @@ use super::{
     server_ca::{JoinAuthority, ServerCa},
     verify::{AgentVerifier, ServerVerifier},
 };
+use crate::expiry;
 
 /// The first byte of every TLS connection: the handshake record type. HTTP/2 starts with `P`.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -73,6 +74,7 @@ struct ActiveConfig {
     verify_server_hostname: bool,
     issues_certificates: bool,
     awaits_certificate: bool,
+    identity: Option<CertificateSource>,
     acceptor: Option<Arc<ServerConfig>>,
     connector: Option<Arc<ClientConfig>>,
     /// A connector without a client certificate. Set only with `auto_encrypt.tls`.
@@ -201,6 +203,41 @@ impl InternalRpc {
             return Role::Open;
         }
         role::of_certificates(certificates, &current.domain)
+    }
+
+    /// Returns when the certificate chain that this agent presents expires. Call this before the
+    /// handshake, so that a concurrent renewal cannot make the result too late.
+    pub(crate) fn own_expiry(&self) -> Option<SystemTime> {
+        match self.current.load().identity.as_ref()? {
+            CertificateSource::Fixed(identity) => expiry::next_in_chain(&identity.chain),
+            CertificateSource::SelfIssued(own) => expiry::next_in_chain(&own.current()?.cert),
+        }
+    }
+
+    /// Returns when a peer's verified chain stops being valid, or `None` if the chain is empty.
+    ///
+    /// A peer may send certificates that the verification does not need, such as a trusted CA or a
+    /// cross-signed root. Their expiry does not count.
+    pub(crate) fn peer_expiry(
+        &self,
+        purpose: Purpose,
+        chain: &[CertificateDer<'_>],
+    ) -> Option<SystemTime> {
+        let (leaf, issuers) = chain.split_first()?;
+        let (leaf_end, now) = (expiry::of_certificate(leaf)?, SystemTime::now());
+        let is_trusted_at = |time: SystemTime| {
+            let time = time.max(now).duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+            let (time, mut mesh) = (UnixTime::since_unix_epoch(time), Roots::empty());
+            if role::is_mesh_agent(leaf) {
+                mesh.add_parsable_certificates(self.parts.lock().mesh.iter().cloned());
+            }
+            let operator = self.parts.lock().files.authorities.clone();
+            [&*operator, &mesh]
+                .iter()
+                .any(|roots| roots.verify(purpose, leaf, issuers, time).is_ok())
+        };
+        let ends = issuers.iter().filter_map(expiry::of_certificate);
+        Some(ends.filter(|end| *end < leaf_end && !is_trusted_at(*end)).min().unwrap_or(leaf_end))
     }
 
     /// Returns whether a successful outgoing connection proves that the peer is a server of this
@@ -434,6 +471,7 @@ impl ConfigInputs {
             verify_server_hostname: files.verify_server_hostname,
             issues_certificates: files.server && files.issues_certificates,
             awaits_certificate: files.requests_certificate && identity.is_none(),
+            identity: identity.cloned(),
             acceptor: acceptor.map_err(|error| config_error(&files.settings, error))?.map(Arc::new),
             connector: connector(identity)?,
             anonymous_connector: if files.requests_certificate { connector(None)? } else { None },

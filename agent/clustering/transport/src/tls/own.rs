@@ -104,7 +104,7 @@ impl OwnCertificate {
         Ok(certified)
     }
 
-    fn current(&self) -> Option<Arc<CertifiedKey>> {
+    pub(super) fn current(&self) -> Option<Arc<CertifiedKey>> {
         let certified = self.certificate_for_time(SystemTime::now());
         let certified = certified.inspect_err(|error| {
             tracing::error!(%error, "failed to issue this server's certificate");

@@ -18,7 +18,7 @@ use lictor_cluster::{
 use lictor_config::runtime::DownPolicy;
 use lictor_core::acl::Access;
 use tonic::{
-    Code, Request, Response, Status, Streaming,
+    Code, Request, Response, Status,
     metadata::{MetadataMap, MetadataValue},
 };
 
@@ -127,7 +127,7 @@ impl Relay {
     pub(super) fn record(
         &self,
         owner: Option<Owner>,
-        response: Response<Streaming<WatchResponse>>,
+        response: Response<ResponseStream<WatchResponse>>,
         end: impl Future<Output = ()> + Send + 'static,
     ) -> Response<ResponseStream<WatchResponse>> {
         let (cluster_id, updates) =

@@ -20,7 +20,7 @@ use lictor_api::mesh::{
 use prost::Message as _;
 use tokio::{sync::oneshot, time::timeout};
 use tonic::{
-    Request, Status, Streaming,
+    Request, Status,
     body::Body,
     codegen::Service as _,
     metadata::{GRPC_CONTENT_TYPE, MetadataMap, MetadataValue},
@@ -28,6 +28,7 @@ use tonic::{
 
 use super::{DELTA_PATH, NODE_KEY, Opening, Requests, invalid_request, replay};
 use crate::{
+    ResponseStream,
     framing::{message_frame, response_messages, stream_response},
     recordings::{Recorded, Recorder},
     relay::Relay,
@@ -118,7 +119,7 @@ async fn open(
     relay: &Relay,
     mut metadata: MetadataMap,
     requests: Requests,
-) -> Result<Streaming<Bytes>, Status> {
+) -> Result<ResponseStream<Bytes>, Status> {
     let node_name = MetadataValue::from_bytes(relay.agent.config.load().node_name.as_bytes());
     metadata.insert_bin(NODE_KEY, node_name);
     let frames = requests.map(|message| message_frame(&message?));
@@ -128,11 +129,15 @@ async fn open(
     *request.headers_mut() = metadata.into_headers();
     request.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
-    let response = relay.connect().await?.call(request).await;
+    let mut connection = relay.connect().await?;
+    // End the stream without an error before its connection expires. Envoy keeps its resources, and
+    // opens the next stream.
+    let replaced = connection.replaced();
+    let response = connection.call(request).await;
     let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
     // An error is a response without a body.
     match Status::from_header_map(response.headers()) {
         Some(status) => Err(status),
-        None => Ok(response_messages(response.map(Body::new))),
+        None => Ok(response_messages(response.map(Body::new)).take_until(replaced).boxed()),
     }
 }
