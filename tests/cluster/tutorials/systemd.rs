@@ -109,6 +109,32 @@ fn check_package_upgrade(host: &Systemd<'_>) {
     host.must("systemctl stop consul-sidecar@db consul-gateway@edge");
 }
 
+/// Proxies have the agent's user. They cannot read its secrets, but can read their own files.
+fn check_proxies_cannot_read_secrets(host: &Systemd<'_>) {
+    let secrets = [
+        "/etc/consul.d/management.token",
+        "/etc/consul.d/server-ca-key.pem",
+        "/etc/consul.d/cluster.json",
+        "/opt/consul/secret",
+    ];
+    let (ca, units) = ("/etc/consul.d/ledger-ca.pem", ["consul-sidecar@db", "consul-gateway@edge"]);
+    let files = format!("{ca} {}", secrets.join(" "));
+    host.must(&format!("echo '{{}}' | tee {files} && chown consul {files}"));
+    for unit in units {
+        host.must(&format!("systemctl start {unit}"));
+        let enter = format!(
+            "nsenter -m -t $(systemctl show {unit} -p MainPID --value) -S $(id -u consul) -G $(id -g consul)"
+        );
+        let can_read = |path: &str| host.sh(&format!("{enter} cat {path}")).status.success();
+        assert!(can_read(ca), "{unit}");
+        for path in secrets {
+            assert!(!can_read(path), "{unit} reads {path}");
+        }
+        host.must(&format!("systemctl stop {unit}"));
+    }
+    host.must(&format!("rm {files}"));
+}
+
 #[test]
 fn packaged_agent_follows_systemctl_and_survives_reboot() {
     let network = Network::new();
@@ -140,6 +166,7 @@ fn packaged_agent_follows_systemctl_and_survives_reboot() {
     assert_agent_works(&server, &host);
     check_sidecar_reload(&host);
     check_package_upgrade(&host);
+    check_proxies_cannot_read_secrets(&host);
     assert_agent_works(&server, &host);
     for (what, command) in [
         ("kill -9", "systemctl kill --signal KILL consul"),

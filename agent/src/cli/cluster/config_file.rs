@@ -7,6 +7,7 @@ use lictor_api::{
     Secret, text_file,
     types::join::{Enrollment, ServerEnrollment},
 };
+use lictor_runtime::files::write_atomically;
 use serde_json::{Value, json};
 
 use super::machine::{CONFIG_FILE, Machine};
@@ -32,11 +33,17 @@ pub(super) fn write(
         for (file, secret) in [
             (SERVER_CA_KEY_FILE, &server.server_ca_key),
             (ENCRYPTION_KEY_FILE, &server.encryption_keys),
-            (MANAGEMENT_TOKEN_FILE, &server.management_token),
         ] {
             if let Some(secret) = secret {
                 machine.write(file, &format!("{}\n", secret.expose().trim_end()))?;
             }
+        }
+        // The administrator owns this file. The proxies' units hide it, but only until a rotation
+        // replaces it, and the proxies run as the agent's user.
+        if let Some(secret) = &server.management_token {
+            let path = machine.dir.join(MANAGEMENT_TOKEN_FILE);
+            write_atomically(&path, format!("{}\n", secret.expose()).as_bytes())
+                .with_context(|| format!("writing {}", path.display()))?;
         }
     }
     write_keyrings(machine, enrollment)?;
