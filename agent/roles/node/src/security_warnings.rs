@@ -127,7 +127,13 @@ fn client_listener_warnings(config: &RuntimeConfig) -> Vec<SecurityWarning> {
             tls.https.verify_incoming,
         ),
         ("grpc", "gRPC", &listen.grpc[..], "can get certificates for any service", false),
-        ("grpc_tls", "gRPC-TLS", &listen.grpc_tls[..], "can get certificates for any service", false),
+        (
+            "grpc_tls",
+            "gRPC-TLS",
+            &listen.grpc_tls[..],
+            "can get certificates for any service",
+            tls.grpc.verify_incoming,
+        ),
         ("dns", "DNS", &listen.dns[..], "can read the catalog", false),
     ]
     .into_iter()

@@ -212,7 +212,8 @@ pub fn build_with_templates(
         warnings,
     };
     addresses::check_port_conflicts(&config)?;
-    Ok(mesh::with_secondary_ca_warnings(mesh::with_primary_only_warning(config)))
+    let config = mesh::with_secondary_ca_warnings(mesh::with_primary_only_warning(config));
+    Ok(tls::with_warnings(config, &source.tls))
 }
 
 fn data_dir(source: &Source, dev: bool) -> Result<Option<PathBuf>, ConfigError> {

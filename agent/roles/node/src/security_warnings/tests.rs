@@ -156,11 +156,11 @@ fn no_warnings_when_secure_or_in_dev_mode() {
     let mut keys = secure_config();
     (keys["acl"], keys["client_addr"]) = (acl, json!("0.0.0.0"));
     assert_eq!(warnings_for_mode(&keys, false, true), Vec::<String>::new());
-    let certificates = json!({"https": {"verify_incoming": true},
+    let certificates = json!({"defaults": {"verify_incoming": true},
         "internal_rpc": {"verify_incoming": true, "verify_server_hostname": true}});
     let mut keys = secure_config();
     (keys["tls"], keys["ports"]) = (certificates, json!({"https": 8501}));
-    keys["addresses"] = json!({"https": "0.0.0.0"});
+    keys["addresses"] = json!({"https": "0.0.0.0", "grpc_tls": "0.0.0.0"});
     assert_eq!(warnings_for_mode(&keys, false, true), Vec::<String>::new());
     let open = json!({"client_addr": "0.0.0.0", "enable_script_checks": true});
     assert_eq!(warnings_for_mode(&open, true, false), Vec::<String>::new());

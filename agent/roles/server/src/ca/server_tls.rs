@@ -68,7 +68,7 @@ struct ListenerSettings {
     clients: Option<Arc<Roots>>,
     https_min_version: MinVersion,
     grpc_min_version: MinVersion,
-    /// Roots for verifying gRPC client certificates on a client agent.
+    /// Roots for verifying gRPC client certificates. `None` means that no certificate is required.
     grpc_clients: Option<Arc<Roots>>,
     /// The HTTPS configuration, if the operator provided a certificate for HTTPS.
     https_from_files: Option<Arc<ServerConfig>>,
@@ -289,7 +289,7 @@ impl ListenerTls {
         tokio::pin!(due);
         loop {
             let now = settings.borrow_and_update().clone();
-            let for_grpc = certificate.server_config(None, now.grpc_min_version);
+            let for_grpc = certificate.server_config(now.grpc_clients, now.grpc_min_version);
             let for_https = certificate.server_config(now.clients, now.https_min_version);
             match (for_grpc, for_https) {
                 (Ok(for_grpc), Ok(for_https)) => {

@@ -388,7 +388,53 @@ fn tls_precedence_is_protocol_then_defaults_then_legacy() {
     assert_eq!(rpc.min_version, runtime::MinVersion::Tls13);
     assert!(rpc.verify_incoming && rpc.verify_outgoing && config.tls.verify_server_hostname);
     assert!(!https.verify_incoming);
-    assert_eq!(config.tls.grpc, runtime::TlsProtocol::default());
+    let grpc = &config.tls.grpc;
+    assert!(grpc.verify_incoming && grpc.min_version == runtime::MinVersion::Tls13);
+    assert_eq!((&grpc.ca_file, &grpc.ca_path), (&Some(PathBuf::from("/old-ca")), &None));
+}
+
+#[test]
+fn grpc_inherits_verify_incoming_with_a_warning_unless_it_sets_its_own() {
+    for (own, verifies, warns) in
+        [("null", true, true), ("true", true, false), ("false", false, false)]
+    {
+        let config = non_dev(&format!(
+            r#"{{"server":true,"tls":{{"defaults":{{"verify_incoming":true,"ca_file":"/ca"}},
+                "grpc":{{"verify_incoming":{own}}}}}}}"#
+        ))
+        .unwrap();
+        assert_eq!(config.tls.grpc.verify_incoming, verifies, "{own}");
+        assert!(config.tls.https.verify_incoming && config.tls.internal_rpc.verify_incoming);
+        let names_fix = |warning: &String| warning.contains("set tls.grpc.verify_incoming to");
+        assert_eq!(config.warnings.iter().any(names_fix), warns, "{own}");
+    }
+    let without_port = non_dev(r#"{"tls":{"defaults":{"verify_incoming":true}}}"#).unwrap();
+    assert!(!without_port.warnings.concat().contains("tls.grpc"));
+}
+
+#[test]
+fn grpc_inherits_the_default_certificate_only_without_a_mesh_certificate() {
+    let certificate = |role: &str| {
+        let files = r#""cert_file":"/all","key_file":"/all-key""#;
+        non_dev(&format!(r#"{{{role},"tls":{{"defaults":{{{files}}}}}}}"#))
+            .unwrap()
+            .tls
+            .grpc
+            .cert_file
+    };
+    assert_eq!(certificate(r#""server":false"#), Some(PathBuf::from("/all")));
+    assert_eq!(certificate(r#""server":true"#), None);
+    assert_eq!(certificate(r#""auto_encrypt":{"tls":true}"#), None);
+}
+
+#[test]
+fn outgoing_tls_keys_of_a_listener_get_a_warning() {
+    let given =
+        r#"{"tls":{"https":{"verify_outgoing":true},"grpc":{"verify_server_hostname":true}}}"#;
+    let warnings = non_dev(given).unwrap().warnings.concat();
+    for key in ["tls.https.verify_outgoing", "tls.grpc.verify_server_hostname"] {
+        assert!(warnings.contains(&format!("{key} has no effect")), "{warnings}");
+    }
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //!
 //! The order of precedence is the protocol's own block, then `tls.defaults`, then the legacy keys.
 //! A legacy key for one protocol, such as `verify_incoming_https`, ranks above `tls.defaults`.
+//!
+//! INVARIANT: every listener inherits `verify_incoming` and `tls_min_version`.
 
 use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 
@@ -9,8 +11,8 @@ use lictor_api::GoDuration;
 
 use super::{
     ConfigError, addresses,
-    runtime::{AutoEncrypt, MinVersion, Tls, TlsProtocol},
-    source::{AutoEncryptSource, Source, TlsFiles},
+    runtime::{AutoEncrypt, MinVersion, RuntimeConfig, Tls, TlsProtocol},
+    source::{AutoEncryptSource, Source, TlsFiles, TlsSource},
 };
 
 const YEAR_SECONDS: u64 = 8760 * 3600;
@@ -48,11 +50,7 @@ pub(super) fn build(
     if server && auto && tls.https.cert_file.as_ref().is_none_or(String::is_empty) {
         (https.cert_file, https.key_file) = (None, None);
     }
-    let mut grpc = protocol("grpc", &[&tls.grpc])?;
-    if grpc.verify_incoming && grpc.ca_file.is_none() && grpc.ca_path.is_none() {
-        let inherited = protocol("grpc", &[&tls.grpc, defaults, &legacy])?;
-        (grpc.ca_file, grpc.ca_path) = (inherited.ca_file, inherited.ca_path);
-    }
+    let grpc = grpc(&tls.grpc, &[defaults, &legacy], server || auto_encrypt.tls)?;
     Ok(Tls {
         auto,
         auto_names: tls.auto_names.clone(),
@@ -63,22 +61,83 @@ pub(super) fn build(
     })
 }
 
+/// Builds gRPC's settings from its own block and the `shared` ones.
+///
+/// Sidecars trust only the mesh CA, so a certificate from that CA ranks above a shared one. gRPC's
+/// own CAs replace all shared ones, which would otherwise admit more clients.
+fn grpc(
+    own: &TlsFiles,
+    shared: &[&TlsFiles],
+    has_mesh_certificate: bool,
+) -> Result<TlsProtocol, ConfigError> {
+    let restrictions = TlsFiles {
+        verify_incoming: first(shared, |files| files.verify_incoming),
+        tls_min_version: first_version(shared),
+        ..TlsFiles::default()
+    };
+    let mut grpc = protocol("grpc", &[own, &restrictions])?;
+    if grpc.verify_incoming && grpc.ca_file.is_none() && grpc.ca_path.is_none() {
+        grpc.ca_file = first_path(shared, |files| files.ca_file.as_ref());
+        grpc.ca_path = first_path(shared, |files| files.ca_path.as_ref());
+    }
+    if !has_mesh_certificate
+        && grpc.cert_file.is_none()
+        && let Some(certificate) = first_path(shared, |files| files.cert_file.as_ref())
+        && let Some(key) = first_path(shared, |files| files.key_file.as_ref())
+    {
+        (grpc.cert_file, grpc.key_file) = (Some(certificate), Some(key));
+    }
+    Ok(grpc)
+}
+
+/// Adds warnings about TLS keys that have no effect, or that lock out proxies.
+pub(super) fn with_warnings(mut config: RuntimeConfig, source: &TlsSource) -> RuntimeConfig {
+    let RuntimeConfig { tls, listen, warnings, .. } = &mut config;
+    for (name, files) in [("https", &source.https), ("grpc", &source.grpc)] {
+        for (key, value) in [
+            ("verify_outgoing", files.verify_outgoing),
+            ("verify_server_hostname", files.verify_server_hostname),
+        ] {
+            if value == Some(true) {
+                warnings.push(format!(
+                    "tls.{name}.{key} has no effect, because it applies only to server RPC; set \
+                     it in tls.internal_rpc"
+                ));
+            }
+        }
+    }
+    let is_inherited = tls.grpc.verify_incoming && source.grpc.verify_incoming.is_none();
+    if is_inherited && !listen.grpc_tls.is_empty() {
+        warnings.push(
+            "gRPC over TLS inherits verify_incoming, and refuses lictor's proxies and Envoy, which \
+             present no client certificate; set tls.grpc.verify_incoming to false if they use \
+             that port and ACLs protect it, and otherwise to true"
+                .to_owned(),
+        );
+    }
+    config
+}
+
 /// Returns the first value that is set. `choices` is in order of precedence.
 fn first<T>(choices: &[&TlsFiles], value: impl Fn(&TlsFiles) -> Option<T>) -> Option<T> {
     choices.iter().find_map(|files| value(files))
 }
 
+fn first_path(choices: &[&TlsFiles], value: fn(&TlsFiles) -> Option<&String>) -> Option<PathBuf> {
+    first(choices, |files| value(files).filter(|path| !path.is_empty()).map(PathBuf::from))
+}
+
+fn first_version(choices: &[&TlsFiles]) -> Option<String> {
+    first(choices, |files| files.tls_min_version.clone().filter(|version| !version.is_empty()))
+}
+
 fn protocol(name: &str, choices: &[&TlsFiles]) -> Result<TlsProtocol, ConfigError> {
-    let path = |value: fn(&TlsFiles) -> Option<&String>| {
-        first(choices, |files| value(files).filter(|path| !path.is_empty()).map(PathBuf::from))
-    };
-    let version =
-        first(choices, |files| files.tls_min_version.clone().filter(|version| !version.is_empty()));
+    let version = first_version(choices);
     let protocol = TlsProtocol {
-        cert_file: path(|files| files.cert_file.as_ref()),
-        key_file: path(|files| files.key_file.as_ref()),
-        ca_file: path(|files| files.ca_file.as_ref()),
-        ca_path: path(|files| files.ca_path.as_ref()),
+        cert_file: first_path(choices, |files| files.cert_file.as_ref()),
+        key_file: first_path(choices, |files| files.key_file.as_ref()),
+        ca_file: first_path(choices, |files| files.ca_file.as_ref()),
+        ca_path: first_path(choices, |files| files.ca_path.as_ref()),
         verify_incoming: first(choices, |files| files.verify_incoming).unwrap_or(false),
         verify_outgoing: first(choices, |files| files.verify_outgoing).unwrap_or(false),
         min_version: min_version(name, version.as_deref())?,

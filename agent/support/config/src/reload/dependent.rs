@@ -41,10 +41,12 @@ pub(super) fn keep_tls_files(old: &RuntimeConfig, new: &mut RuntimeConfig, keys:
         new.internal_rpc.clone_from(&old.internal_rpc);
         new.verify_server_hostname = old.verify_server_hostname;
     }
+    // Without `auto_encrypt`, gRPC inherits the default certificate, which sidecars may not trust.
+    let leaves_auto_encrypt = old.auto_encrypt.tls && !new.auto_encrypt.tls;
     // The task that renews the certificate from the mesh CA is only started at agent startup.
     for (key, old, new, mesh_serves) in [
         ("tls.https", &old.tls.https, &mut new.tls.https, old.server && old.tls.auto),
-        ("tls.grpc", &old.tls.grpc, &mut new.tls.grpc, old.server),
+        ("tls.grpc", &old.tls.grpc, &mut new.tls.grpc, old.server || leaves_auto_encrypt),
     ] {
         let (before, after) = (old.cert_file.is_some(), new.cert_file.is_some());
         if (before && !after) || (!before && after && mesh_serves) {

@@ -14,8 +14,8 @@ pub struct Tls {
     pub internal_rpc: TlsProtocol,
     /// HTTPS. `key: tls.https`
     pub https: TlsProtocol,
-    /// gRPC over TLS. Uses a certificate from the mesh CA unless files are set here. `tls.defaults`
-    /// does not apply, because sidecars trust only the mesh CA. `key: tls.grpc`
+    /// gRPC over TLS. Uses a certificate from the mesh CA unless files are set here. Only a client
+    /// without `auto_encrypt` inherits the default certificate. `key: tls.grpc`
     pub grpc: TlsProtocol,
     /// Whether a server's certificate must be for `server.<dc>.<domain>`; implies
     /// `internal_rpc.verify_outgoing`.

@@ -6,9 +6,9 @@ use serde_json::Value;
 use super::keys;
 
 section! {
-    /// TLS for server RPC, HTTPS and gRPC. A protocol's own block overrides `defaults`. gRPC uses a
-    /// certificate from the mesh CA unless `tls.grpc` sets one, because sidecars trust only that
-    /// CA.
+    /// TLS for server RPC, HTTPS and gRPC. A protocol's own block overrides `defaults`. On a server
+    /// or with `auto_encrypt.tls`, gRPC uses a certificate from the mesh CA unless `tls.grpc` sets
+    /// one, because sidecars trust only that CA.
     TlsSource {
         /// Serves HTTPS with a certificate from the mesh CA, unless `tls.https` sets one.
         auto: Option<bool> { default: "false", bounds: "none", reload: Restart, example: "true" },
@@ -16,7 +16,7 @@ section! {
         auto_names: Vec<String> {
             default: "none", bounds: "none", reload: Restart, example: r#"["server.example"]"#
         },
-        /// Default settings for server RPC and HTTPS.
+        /// Default settings for server RPC, HTTPS and gRPC.
         defaults: TlsFiles { block },
         /// Settings for HTTPS.
         https: TlsFiles { block },
@@ -51,7 +51,8 @@ section! {
         ca_path: Option<String> {
             default: "none", bounds: "none", reload: Live, example: r#""/tls/ca""#
         },
-        /// Requires client certificates.
+        /// Requires client certificates. Proxies have none for
+        /// [gRPC](../reference/network.md#client-certificates-for-grpc).
         verify_incoming: Option<bool> {
             default: "false", bounds: "none", reload: Live, example: "true"
         },

@@ -12,9 +12,11 @@ use tokio::time::sleep;
 use super::{ISSUE_RETRY_INTERVAL, ListenerTls, MeshCa};
 
 impl ListenerTls {
-    /// Issues the certificate once this cluster has generated a token, and renews it. Never returns.
+    /// Issues the certificate once this cluster has generated a token. Replaces it when it is due
+    /// for renewal, or when a reload changes the minimum TLS version. Never returns.
     pub async fn serve_peering_certificate(&self, authority: &MeshCa, config: &RuntimeConfig) {
         let store = authority.server.store();
+        let mut settings = self.settings.subscribe();
         loop {
             let name = store.wait_for(|state: &State, topics: &mut WatchSet| {
                 topics.add(Topic::Peerings);
@@ -23,14 +25,23 @@ impl ListenerTls {
                 Some(peering_server_name(&config.datacenter, &state.ca.as_ref()?.trust_domain()))
             });
             let issued = authority.issue_listener_certificate(&[name.await]).await;
+            let min_version = settings.borrow().grpc_min_version;
             let installed = issued.map_err(|error| error.to_string()).and_then(|certificate| {
-                let min_version = self.settings.borrow().grpc_min_version;
                 let tls = certificate.server_config(None, min_version);
                 self.peering.store(Some(Arc::new(tls.map_err(|error| error.to_string())?)));
                 Ok(certificate)
             });
             match installed {
-                Ok(certificate) => authority.wait_until_renewal_is_due(&certificate).await,
+                Ok(certificate) => {
+                    let other_version = async {
+                        // `self` owns the sender, so the channel cannot close.
+                        drop(settings.wait_for(|now| now.grpc_min_version != min_version).await);
+                    };
+                    tokio::select! {
+                        () = authority.wait_until_renewal_is_due(&certificate) => {}
+                        () = other_version => {}
+                    }
+                }
                 Err(error) => {
                     tracing::warn!(%error, "failed to issue the peering certificate, retrying");
                     sleep(ISSUE_RETRY_INTERVAL).await;

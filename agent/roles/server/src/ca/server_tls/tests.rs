@@ -161,6 +161,35 @@ async fn min_version_applies_to_mesh_certificate() {
     renewal_task.await.unwrap();
 }
 
+#[tokio::test]
+async fn grpc_with_mesh_certificate_refuses_a_client_without_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    write_certificate_files(dir.path(), "client.example");
+    let config = test_config_with_changes(|config| {
+        config.listen.https = vec!["127.0.0.1:0".parse().unwrap()];
+        config.listen.grpc_tls = vec!["127.0.0.1:0".parse().unwrap()];
+        config.tls.auto = true;
+        config.tls.grpc.verify_incoming = true;
+        config.tls.grpc.ca_file = Some(dir.path().join("cert.pem"));
+    });
+    let authority = Arc::new(MeshCa::new(start_single_server().await, "dc1"));
+    authority.initialize_ca(&config.connect.ca).await.unwrap();
+    let tls = Arc::new(ListenerTls::load(&config).unwrap());
+    let stop = CancellationToken::new();
+    let renewal_task = tokio::spawn({
+        let (tls, authority, stop) = (tls.clone(), authority.clone(), stop.clone());
+        async move { tls.serve_mesh_certificate(&authority, &config, stop).await }
+    });
+    let (https, grpc) =
+        (wait_for_server_config(&tls.https).await, wait_for_server_config(&tls.grpc).await);
+    let trusted = authority.current_ca().await.unwrap().bundle_der();
+    let name = ServerName::try_from("localhost").unwrap();
+    handshake(https, &trusted, name.clone()).unwrap();
+    assert_eq!(handshake(grpc, &trusted, name), Err(rustls::Error::NoCertificatesPresented));
+    stop.cancel();
+    renewal_task.await.unwrap();
+}
+
 /// Writes a self-signed certificate for `name` to `cert.pem` and `key.pem` in `dir`.
 fn write_certificate_files(dir: &Path, name: &str) -> CertificateDer<'static> {
     let key = KeyPair::generate().unwrap();
