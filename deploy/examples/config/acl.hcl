@@ -2,7 +2,6 @@
 # `lictor acl set-agent-token agent TOKEN` gives an agent its own, which it keeps. `lictor init` makes the files of a
 # cluster that has all of it from its first start.
 acl {
-  enabled                  = true
-  default_policy           = "deny"
-  enable_token_persistence = true
+  enabled        = true
+  default_policy = "deny"
 }

@@ -22,7 +22,8 @@ pub use takeover::state_directory;
 
 /// The files and subdirectories that the agent owns in the data directory. The agent never changes
 /// anything else there.
-const AGENT_FILES: [&str; 8] = [
+const AGENT_FILES: [&str; 9] = [
+    "acl-tokens.json",
     "checks",
     "lock",
     "node-id",

@@ -141,7 +141,7 @@ fn blocks(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
             role_ttl: "acl.role_ttl",
             initial_management: "acl.tokens.initial_management",
             initial_tokens: "acl.initial_tokens",
-            persists_tokens: "acl.enable_token_persistence",
+            token_persistence: "acl.enable_token_persistence",
             replicates_tokens: "acl.enable_token_replication",
         }
         elsewhere { tokens, }

@@ -29,7 +29,7 @@ use lictor_api::{
     watch::Plan,
 };
 
-pub use acl::{Acl, AgentTokens, DownPolicy};
+pub use acl::{Acl, AgentTokens, DownPolicy, TokenPersistence};
 pub use cluster::{
     AutoEncrypt, Autopilot, Gossip, GossipKey, GossipTiming, InvalidGossipKey, Join, JoinPool,
     Performance, Queries, Raft, Snapshots,

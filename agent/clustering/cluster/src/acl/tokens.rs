@@ -1,29 +1,31 @@
 //! The agent's own tokens, set in the configuration or with `PUT /v1/agent/token/`.
 //!
-//! With `acl.enable_token_persistence`, tokens set through the API are stored in `acl-tokens.json`
-//! in Consul's format and override the configuration. Without persistence, a reload restores the
+//! A token set through the API is stored in the data directory. It overrides the configured token
+//! until the configuration gets a new one. Without persistence, every reload restores the
 //! configured tokens.
 //!
-//! INVARIANT: with persistence, a token set through the API takes effect only after it has been
+//! INVARIANT: with persistence, a request to set a token takes effect only after the token has been
 //! written to the file.
 
+mod file;
+#[cfg(test)]
+mod tests;
+
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use arc_swap::ArcSwap;
-use lictor_api::{Secret, wire};
-use lictor_config::runtime::{AgentTokens, RuntimeConfig};
+use lictor_api::Secret;
+use lictor_config::runtime::{AgentTokens, RuntimeConfig, TokenPersistence};
 use lictor_core::state::acl::SecretHash;
-use lictor_runtime::files::write_atomically;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use self::file::TokenFile;
 use super::hash;
-
-const TOKENS_FILE: &str = "acl-tokens.json";
 
 /// The purpose of an agent token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,9 +73,11 @@ pub struct PersistError {
 /// The agent's active tokens.
 pub struct Tokens {
     active: ArcSwap<ActiveTokens>,
-    /// The agent tokens that were set through the HTTP API.
-    set: Mutex<AgentTokens>,
-    file: Option<PathBuf>,
+    /// The tokens that were set through the HTTP API, and the digests of the configured ones.
+    set: Mutex<TokenFile>,
+    /// The persisted tokens that a changed configuration replaced at startup.
+    replaced_at_start: AgentTokens,
+    path: Option<PathBuf>,
     changes: watch::Sender<()>,
 }
 
@@ -89,39 +93,69 @@ pub(super) struct ActiveTokens {
 impl Tokens {
     /// Loads the configured and the persisted tokens.
     pub(super) fn load(config: &RuntimeConfig) -> Self {
-        let directory = config.data_dir.as_deref().filter(|_| config.acl.persists_tokens);
-        let file = directory.map(|directory| directory.join(TOKENS_FILE));
-        let persisted = file.as_deref().map(read_persisted_tokens).unwrap_or_default();
-        let tokens = Self {
+        let (persistence, configured) = (config.acl.token_persistence, &config.acl.tokens);
+        let directory = config.data_dir.as_deref().filter(|_| persistence != TokenPersistence::Off);
+        let path = directory.map(|directory| directory.join(file::NAME));
+        let mut set =
+            path.as_deref().map(|path| TokenFile::read(path, persistence)).unwrap_or_default();
+        // A file without digests overrides the configuration only with the explicit key, because
+        // its writer ignored it without that key.
+        if set.configured_sha256.is_none() && persistence == TokenPersistence::OwnAndConsul {
+            set.configured_sha256 = Some(digests(configured));
+            if let Some(path) = path.as_deref().filter(|_| set.tokens != AgentTokens::default()) {
+                write_or_warn(&set, path);
+            }
+        }
+        let persisted = set.tokens.clone();
+        let mut tokens = Self {
             active: ArcSwap::default(),
-            set: Mutex::new(persisted),
-            file,
+            set: Mutex::new(set),
+            replaced_at_start: AgentTokens::default(),
+            path,
             changes: watch::Sender::default(),
         };
-        tokens.reload(&config.acl.tokens);
+        tokens.reload(configured);
+        tokens.replaced_at_start = difference(&persisted, &tokens.set.get_mut().tokens);
         tokens
     }
 
-    /// Applies the tokens of a reloaded configuration.
+    /// Applies the tokens of a reloaded configuration. Performs blocking disk I/O if they changed.
     pub(super) fn reload(&self, configured: &AgentTokens) {
-        let set = self.set.lock();
-        self.publish(match self.file {
-            Some(_) => merge(&set, configured),
-            None => merge(configured, &set),
-        });
+        let mut set = self.set.lock();
+        let Some(path) = &self.path else {
+            self.publish(merge(configured, &set.tokens));
+            return;
+        };
+        let current = digests(configured);
+        let previous = set.configured_sha256.replace(current.clone());
+        if previous.as_ref() != Some(&current) && set.tokens != AgentTokens::default() {
+            let changed = difference(&current, &previous.unwrap_or_default());
+            set.tokens =
+                combine(&set.tokens, &changed, |set, new| set.filter(|_| new.is_none()).cloned());
+            // If the write fails, the next start finds the same change again.
+            write_or_warn(&set, path);
+        }
+        self.publish(merge(&set.tokens, configured));
     }
 
     /// Returns the active tokens that were set through the API.
     pub fn set_through_api(&self) -> AgentTokens {
-        let set = self.set.lock();
-        combine(&set, &self.active().tokens, |set, active| set.filter(|_| set == active).cloned())
+        let (set, active) = (self.set.lock(), self.active());
+        combine(&set.tokens, &active.tokens, |set, active| set.filter(|_| set == active).cloned())
     }
 
     /// Applies the result of [`Self::set_through_api`] after an upgrade in place.
     pub fn inherit(&self, inherited: &AgentTokens) {
+        let inherited = difference(inherited, &self.replaced_at_start);
         let mut set = self.set.lock();
-        *set = merge(inherited, &set);
-        self.publish(merge(inherited, &self.active().tokens));
+        let merged = merge(&inherited, &set.tokens);
+        if merged != set.tokens {
+            set.tokens = merged;
+            if let Some(path) = &self.path {
+                write_or_warn(&set, path);
+            }
+        }
+        self.publish(merge(&inherited, &self.active().tokens));
     }
 
     /// Replaces a token, or clears it if `token` is empty. Performs blocking disk I/O.
@@ -130,7 +164,7 @@ impl Tokens {
         // The lock is held during the write, so that the file matches the active tokens.
         let mut set = self.set.lock();
         let (mut changed, mut tokens) = (set.clone(), self.active.load().tokens.clone());
-        for tokens in [&mut changed, &mut tokens] {
+        for tokens in [&mut changed.tokens, &mut tokens] {
             *match purpose {
                 Purpose::Default => &mut tokens.default,
                 Purpose::Agent => &mut tokens.agent,
@@ -140,9 +174,8 @@ impl Tokens {
                 Purpose::Replication => &mut tokens.replication,
             } = token.clone();
         }
-        if let Some(path) = &self.file {
-            let write = || write_atomically(path, &serde_json::to_vec(&changed)?);
-            write().map_err(|source| PersistError { path: path.clone(), source })?;
+        if let Some(path) = &self.path {
+            changed.write(path).map_err(|source| PersistError { path: path.clone(), source })?;
         }
         *set = changed;
         self.publish(tokens);
@@ -228,15 +261,20 @@ fn combine(
     }
 }
 
-/// Reads the persisted agent tokens. If the file is unreadable, logs a warning and returns no
-/// tokens. The agent can then still start, and the operator can set the tokens again.
-fn read_persisted_tokens(path: &Path) -> AgentTokens {
-    let persisted =
-        fs::read(path).and_then(|bytes| wire::from_slice_lossy(&bytes).map_err(io::Error::other));
-    persisted.unwrap_or_else(|error| {
-        if error.kind() != io::ErrorKind::NotFound {
-            tracing::warn!(target: "agent", ?path, %error, "unable to load persisted tokens; set them again");
-        }
-        AgentTokens::default()
+/// Returns the tokens of `first` that differ from those of `second`.
+fn difference(first: &AgentTokens, second: &AgentTokens) -> AgentTokens {
+    combine(first, second, |first, second| first.filter(|_| first != second).cloned())
+}
+
+/// Returns the SHA-256 digest of each token, in hexadecimal.
+fn digests(tokens: &AgentTokens) -> AgentTokens {
+    combine(tokens, tokens, |token, _| {
+        Some(Secret::new(hash(token?.expose()).map(|byte| format!("{byte:02x}")).concat()))
     })
+}
+
+fn write_or_warn(set: &TokenFile, path: &Path) {
+    if let Err(error) = set.write(path) {
+        tracing::warn!(target: "agent", ?path, %error, "failed to update the persisted tokens");
+    }
 }

@@ -14,7 +14,10 @@ use std::{
 };
 
 use lictor_api::wire;
-use lictor_config::{RuntimeConfig, runtime::AgentTokens};
+use lictor_config::{
+    RuntimeConfig,
+    runtime::{AgentTokens, TokenPersistence},
+};
 use lictor_local::consul_import::{ImportReport, has_consul_registrations, import_registrations};
 use lictor_membership::Keyring;
 use lictor_runtime::files::{create_private_directory, write_atomically};
@@ -143,8 +146,8 @@ fn write_state(
             skip(TOKENS_FILE, "the file is damaged; set the agent's tokens again");
         } else {
             store(TOKENS_FILE, &tokens)?;
-            if !config.acl.persists_tokens {
-                skip(TOKENS_FILE, "its tokens apply only with acl.enable_token_persistence");
+            if config.acl.token_persistence != TokenPersistence::OwnAndConsul {
+                skip(TOKENS_FILE, "its tokens apply only with acl.enable_token_persistence = true");
             }
         }
     }

@@ -6,7 +6,7 @@ use lictor_api::GoDuration;
 
 use super::{
     ConfigError,
-    runtime::{Acl, AgentTokens, DownPolicy},
+    runtime::{Acl, AgentTokens, DownPolicy, TokenPersistence},
     source::{AclSource, Secret},
 };
 
@@ -61,7 +61,11 @@ pub(super) fn build(source: &AclSource) -> Result<Acl, ConfigError> {
         role_ttl: ttl(source.role_ttl),
         initial_management: given(&tokens.initial_management).or_else(|| given(&tokens.master)),
         initial_tokens: source.initial_tokens.clone(),
-        persists_tokens: source.enable_token_persistence.unwrap_or(false),
+        token_persistence: match source.enable_token_persistence {
+            Some(false) => TokenPersistence::Off,
+            None => TokenPersistence::Own,
+            Some(true) => TokenPersistence::OwnAndConsul,
+        },
         replicates_tokens: source.enable_token_replication.unwrap_or(false),
         tokens: AgentTokens {
             default: given(&tokens.default),

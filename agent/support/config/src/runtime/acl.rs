@@ -29,14 +29,25 @@ pub struct Acl {
     pub initial_management: Option<Secret>,
     /// Tokens to create in a new cluster. `key: acl.initial_tokens`
     pub initial_tokens: Vec<Token>,
-    /// Whether agent tokens set through the API survive a restart.
+    /// Which agent tokens set through the API survive a restart.
     /// `key: acl.enable_token_persistence`
-    pub persists_tokens: bool,
+    pub token_persistence: TokenPersistence,
     /// Whether a secondary datacenter replicates the primary's global tokens.
     /// `key: acl.enable_token_replication`
     pub replicates_tokens: bool,
     /// The tokens that this agent uses. `key: acl.tokens`
     pub tokens: AgentTokens,
+}
+
+/// The persisted agent tokens that an agent uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TokenPersistence {
+    /// Tokens are neither saved nor loaded. The key is `false`.
+    Off,
+    /// Only the tokens that lictor saved are loaded. The key is not set.
+    Own,
+    /// The tokens that Consul saved are loaded too. The key is `true`.
+    OwnAndConsul,
 }
 
 /// How a client agent authorizes requests while no server is reachable.

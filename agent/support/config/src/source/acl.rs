@@ -63,9 +63,10 @@ section! {
             default: "false", bounds: "none", reload: Restart, example: "true"
         },
         /// Saves tokens set with `PUT /v1/agent/token/` to `acl-tokens.json` in the data directory.
-        /// Saved tokens override `tokens`.
+        /// A saved token overrides the one in `tokens` until that changes. Consul's file is
+        /// imported only if this key is set to `true`.
         enable_token_persistence: Option<bool> {
-            default: "false", bounds: "none", reload: Restart, example: "true"
+            default: "true", bounds: "none", reload: Restart, example: "true"
         },
         /// Agents do not probe whether the servers enforce ACLs.
         disabled_ttl: Option<Value> { ignored, example: r#""30s""# },
