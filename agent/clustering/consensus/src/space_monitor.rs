@@ -91,7 +91,7 @@ impl SpaceMonitor {
             (false, true) => tracing::error!(
                 available_bytes,
                 needed_bytes,
-                "the disk of the data directory is full; delete data or enlarge the disk"
+                "the disk of the data directory is full; enlarge the disk, or delete unneeded records through the API"
             ),
             (true, false) => tracing::info!("the disk of the data directory has space again"),
             _ => {}

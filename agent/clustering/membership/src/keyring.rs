@@ -89,7 +89,7 @@ impl Keyring {
         {
             let given = encrypt.map(Key::parse).transpose()?;
             if given.is_some_and(|key| !keys.contains(&key)) {
-                tracing::warn!(target: "agent", file = %path.display(), "the configured gossip key is ignored because the keyring file has other keys; use `lictor keyring` to change the key on all agents, or remove the file if this agent missed a key change");
+                tracing::warn!(target: "agent", file = %path.display(), "the configured gossip key is ignored because the keyring file has other keys; use `lictor keyring` to change the key on all agents, or move the file aside if this agent missed a key change");
             }
             return Ok(Some(Self { keys, file: Some(path.to_owned()) }));
         }

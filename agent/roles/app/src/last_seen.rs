@@ -1,7 +1,7 @@
 //! Records when a server last ran.
 //!
-//! A server that was down for longer than `server_rejoin_age_max` does not rejoin automatically,
-//! because its view of the cluster is out of date.
+//! If `server_rejoin_age_max` is set, a server that was down for longer does not start. There is no
+//! default, because a cluster that was switched off as a whole must be able to start again.
 //!
 //! COMPAT: the file name and format match Consul's. The local clock is the only time source, and a
 //! timestamp in the future is treated as the current time.
@@ -31,16 +31,17 @@ fn metadata_path(dir: &Path) -> PathBuf {
     dir.join("server_metadata.json")
 }
 
-/// Checks that the server last ran at most `max_age` ago.
+/// Checks that the server last ran at most `max_age` ago. Without a limit, the file is not read.
 ///
 /// # Errors
 /// Returns [`StartError::OfflineTooLong`] if the server was down for longer, or
 /// [`StartError::DataDir`] if the file is unreadable or corrupt.
 pub(super) fn check_downtime(
     dir: &Path,
-    max_age: Duration,
+    max_age: Option<Duration>,
     now: SystemTime,
 ) -> Result<(), StartError> {
+    let Some(max_age) = max_age else { return Ok(()) };
     let failed = |source| DataDirError::Io { path: metadata_path(dir), source };
     let text = match fs::read(metadata_path(dir)) {
         Ok(text) => text,
@@ -89,19 +90,31 @@ mod tests {
     const WEEK: Duration = Duration::from_secs(168 * 3600);
 
     #[test]
-    fn rejects_long_downtime_with_consul_error() {
+    fn server_starts_after_eight_days_by_default() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = lictor_config::build(lictor_config::Source::default(), true, Vec::new());
+        let max_age = config.unwrap().join.server_rejoin_age_max;
+        let now = SystemTime::now();
+        write_timestamp(dir.path(), now - WEEK - WEEK / 7).unwrap();
+        check_downtime(dir.path(), max_age, now).unwrap();
+        fs::write(metadata_path(dir.path()), "{").unwrap();
+        check_downtime(dir.path(), max_age, now).unwrap();
+    }
+
+    #[test]
+    fn rejects_downtime_above_the_limit_and_advises_keeping_the_data() {
         let dir = tempfile::tempdir().unwrap();
         let now = SystemTime::now();
-        check_downtime(dir.path(), WEEK, now).expect("a missing file is not an error");
+        check_downtime(dir.path(), Some(WEEK), now).expect("a missing file is not an error");
         write_timestamp(dir.path(), now).unwrap();
-        check_downtime(dir.path(), WEEK, now + WEEK - Duration::from_secs(1)).unwrap();
-        let rejected =
-            check_downtime(dir.path(), WEEK, now + WEEK + Duration::from_secs(2)).unwrap_err();
-        assert_eq!(
-            rejected.to_string(),
-            "refusing to rejoin cluster because server has been offline for more than the \
-             configured server_rejoin_age_max (168h0m0s) - consider wiping your data dir"
-        );
+        check_downtime(dir.path(), Some(WEEK), now + WEEK - Duration::from_secs(1)).unwrap();
+        let rejected = check_downtime(dir.path(), Some(WEEK), now + WEEK + Duration::from_secs(2))
+            .unwrap_err();
+        let message = rejected.to_string();
+        let start = "refusing to rejoin cluster because server has been offline for more than the \
+                     configured server_rejoin_age_max (168h0m0s); keep its data directory";
+        assert!(message.starts_with(start), "{message}");
+        assert!(message.contains("raise or remove that key"), "{message}");
     }
 
     #[test]
@@ -109,7 +122,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let now = SystemTime::now();
         write_timestamp(dir.path(), now + 2 * WEEK).unwrap();
-        check_downtime(dir.path(), WEEK, now).unwrap();
+        check_downtime(dir.path(), Some(WEEK), now).unwrap();
     }
 
     #[test]
@@ -117,14 +130,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(metadata_path(dir.path()), r#"{"last_seen_unix":1000}"#).unwrap();
         let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
-        check_downtime(dir.path(), WEEK, at(2000)).unwrap();
+        check_downtime(dir.path(), Some(WEEK), at(2000)).unwrap();
         assert!(matches!(
-            check_downtime(dir.path(), WEEK, SystemTime::now()),
+            check_downtime(dir.path(), Some(WEEK), SystemTime::now()),
             Err(StartError::OfflineTooLong(_))
         ));
         for text in ["{", r#"{"last_seen_unix":18446744073709551615}"#] {
             fs::write(metadata_path(dir.path()), text).unwrap();
-            let damaged = check_downtime(dir.path(), WEEK, at(2000)).unwrap_err();
+            let damaged = check_downtime(dir.path(), Some(WEEK), at(2000)).unwrap_err();
             assert!(damaged.to_string().contains("server_metadata.json"), "{text}: {damaged}");
         }
     }

@@ -78,10 +78,13 @@ pub enum StartError {
     /// An address cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// This server was down for longer than `server_rejoin_age_max`. COMPAT: Consul's exact text.
+    /// This server was down for longer than `server_rejoin_age_max`. COMPAT: the text before the
+    /// advice is Consul's.
     #[error(
         "refusing to rejoin cluster because server has been offline for more than the configured \
-         server_rejoin_age_max ({}) - consider wiping your data dir",
+         server_rejoin_age_max ({}); keep its data directory, which may be the only copy. To start \
+         with this data, raise or remove that key. To join as a new server, check that the other \
+         servers have a leader (lictor operator raft list-peers), and then move the directory aside",
         GoDuration(*.0)
     )]
     OfflineTooLong(Duration),

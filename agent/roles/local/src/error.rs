@@ -113,6 +113,6 @@ pub enum PersistError {
     #[error("encoding registration")]
     Encode(#[source] serde_json::Error),
     /// The journal of pending registration file changes is damaged or was not written by an agent.
-    #[error("reading {path:?}; remove it to start with the files as they are")]
+    #[error("reading {path:?}; move it aside to start with the files as they are")]
     Journal { path: PathBuf, source: DecodeError },
 }

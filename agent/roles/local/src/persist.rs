@@ -250,7 +250,7 @@ fn load_all<T: DeserializeOwned>(directory: &Path) -> Result<Vec<T>, PersistErro
         match parsed {
             Ok(value) => loaded.push(value),
             Err(error) => {
-                tracing::error!(target: "agent", ?path, %error, "skipping a persisted registration that cannot be read; remove the file or register again");
+                tracing::error!(target: "agent", ?path, %error, "skipping a persisted registration that cannot be read; register again, or move the file aside");
             }
         }
     }

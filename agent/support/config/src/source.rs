@@ -322,9 +322,9 @@ section! {
                 default: "false", bounds: "none", reload: Restart, example: "true"
             },
             /// Maximum downtime of a server. After a longer downtime the server does not start,
-            /// because the cluster may have removed it.
+            /// even if it has the only copy of the data. Consul's default is 168h.
             server_rejoin_age_max: Option<GoDuration> {
-                default: "168h", bounds: "at least 6h", reload: Restart, example: r#""72h""#
+                default: "no limit", bounds: "at least 6h", reload: Restart, example: r#""72h""#
             },
         }
         "Gossip" {

@@ -85,7 +85,7 @@ fn warn_if_consul_ran_again(dir: &Path) {
     if let Some(last_start) = modified(state.join("lock"))
         && modified(dir.join(GOSSIP_SNAPSHOT_FILE)).is_some_and(|time| time > last_start)
     {
-        tracing::warn!(target: "agent", path = %state.display(), "Consul has used data_dir since lictor last started, and its changes are ignored; to take over Consul's state again, stop the agent and remove this directory");
+        tracing::warn!(target: "agent", path = %state.display(), "Consul has used data_dir since lictor last started, and its changes are ignored; to take over Consul's state again, check that Consul has all registrations that you need, stop the agent and move this directory aside");
     }
 }
 
@@ -125,7 +125,7 @@ fn write_state(
     // node, or might gossip without encryption.
     if let Some(id) = read_optional(&dir.join(NODE_ID_FILE))? {
         if uuid::Uuid::try_parse_ascii(id.trim_ascii()).is_err() {
-            let problem = "the file is not a UUID; repair it, or remove it to get a new node ID";
+            let problem = "the file is not a UUID; repair it, or move it aside to get a new node ID";
             return Err(io_error(&dir.join(NODE_ID_FILE))(io::Error::other(problem)));
         }
         store(NODE_ID_FILE, &id)?;

@@ -132,8 +132,8 @@ impl ServerAdmission {
             its_cluster = text(Uuid::from_slice(&raft_status.cluster).ok()),
             this_cluster = text(own),
             "a server with data of another cluster joined the gossip pool and was not admitted; \
-             remove it from this pool (retry_join), or discard its data by moving its data \
-             directory away and restarting it"
+             remove it from this pool (retry_join), or, after checking that its cluster does not \
+             need it, move its data directory aside and restart it"
         );
     }
 }

@@ -76,12 +76,10 @@ pub(super) fn join(source: &Source, warnings: &mut Vec<String>) -> Result<Join, 
             source.retry_max_wan,
         )?,
         rejoin_after_leave: source.rejoin_after_leave.unwrap_or(false),
-        server_rejoin_age_max: at_least(
-            "server_rejoin_age_max",
-            source.server_rejoin_age_max,
-            168 * HOUR,
-            6 * HOUR,
-        )?,
+        server_rejoin_age_max: source
+            .server_rejoin_age_max
+            .map(|age| at_least("server_rejoin_age_max", None, age.0, 6 * HOUR))
+            .transpose()?,
     })
 }
 

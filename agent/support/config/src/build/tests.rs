@@ -332,6 +332,7 @@ fn applies_join_gossip_and_timing_defaults() {
         non_dev(r#"{"server":true,"bootstrap_expect":3,"snapshot":{"interval":"6h"}}"#).unwrap();
     assert_eq!(config.join.lan.interval.as_secs(), 30);
     assert_eq!(config.join.lan.max, 0);
+    assert_eq!(config.join.server_rejoin_age_max, None);
     assert!(config.gossip.verify_incoming && config.gossip.verify_outgoing);
     assert!(config.gossip.encrypt.is_none() && !config.gossip.disable_keyring_file);
     assert_eq!(config.gossip.reconnect_timeout.as_secs(), 72 * 3600);

@@ -16,8 +16,9 @@ pub struct Join {
     pub wan: JoinPool,
     /// Whether to rejoin previously known members after a graceful leave. `key: rejoin_after_leave`
     pub rejoin_after_leave: bool,
-    /// Maximum downtime after which a server may still start. `key: server_rejoin_age_max`
-    pub server_rejoin_age_max: Duration,
+    /// Maximum downtime after which a server may still start, if there is a limit.
+    /// `key: server_rejoin_age_max`
+    pub server_rejoin_age_max: Option<Duration>,
 }
 
 /// Join targets and retry settings for one gossip pool.
