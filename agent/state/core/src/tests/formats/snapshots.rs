@@ -99,7 +99,7 @@ fn released_feature_level_has_a_golden_snapshot() {
     }
     let names: Vec<_> =
         (0..=FEATURE_LEVEL).map(name).filter(|name| golden_file_path(name).exists()).collect();
-    assert!(names.contains(&name(9)) && names.contains(&name(16)), "{names:?}");
+    assert!([9, 16, 17].iter().all(|level| names.contains(&name(*level))), "{names:?}");
     names.iter().for_each(|name| assert_loads_unchanged(name));
 }
 
