@@ -7,6 +7,7 @@
 mod api;
 mod clients;
 mod daemon;
+mod data_directories;
 mod lock;
 mod moving;
 mod prometheus;
