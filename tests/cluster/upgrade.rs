@@ -1,12 +1,13 @@
-//! Upgrades from the released versions: their data directories must open, and their servers are
-//! replaced one at a time under load.
+//! Rolling upgrades from the released versions, whose servers are replaced one at a time under
+//! load. `tests/compat/data_directories.rs` opens their data directories.
 //!
 //! The tests are named after the old version's feature level. Level 0 (commit f4d6c53) has no
 //! cluster ID and stores its log in redb. Level 8 (commit 20595ecb) stores it in segments.
-//! Level 9 is commit b9858f4e, and level 16 is commit 127823c5. `upgrade.sh` builds these versions
-//! and runs these tests.
+//! Level 9 is commit b9858f4e, level 16 is commit 127823c5, and level 17 is commit cf0f169d
+//! (version 0.5.0). `upgrade.sh` builds these versions and runs these tests.
 
 mod level_16_sealing;
+mod level_17_security;
 mod level_9_secondary;
 
 use std::{
@@ -26,7 +27,7 @@ use crate::{
     identity::wait_for_exit,
     long_run,
     workload::{Counters, Workload},
-    world::{World, write_values},
+    world::World,
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -44,33 +45,10 @@ const LEVEL_0_DIR_VARIABLE: &str = "LICTOR_OLD_BIN_DIR";
 const LEVEL_8_DIR_VARIABLE: &str = "LICTOR_LEVEL_8_BIN_DIR";
 const LEVEL_9_DIR_VARIABLE: &str = "LICTOR_LEVEL_9_BIN_DIR";
 const LEVEL_16_DIR_VARIABLE: &str = "LICTOR_LEVEL_16_BIN_DIR";
+const LEVEL_17_DIR_VARIABLE: &str = "LICTOR_LEVEL_17_BIN_DIR";
 
 fn old_binary(variable: &str) -> PathBuf {
     PathBuf::from(env::var_os(variable).expect("tests/cluster/upgrade.sh sets it")).join("lictor")
-}
-
-#[test]
-#[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
-fn level_0_data_directory_opens() {
-    check_directory_opens(&old_binary(LEVEL_0_DIR_VARIABLE));
-}
-
-#[test]
-#[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
-fn level_8_data_directory_opens() {
-    check_directory_opens(&old_binary(LEVEL_8_DIR_VARIABLE));
-}
-
-#[test]
-#[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
-fn level_9_data_directory_opens() {
-    check_directory_opens(&old_binary(LEVEL_9_DIR_VARIABLE));
-}
-
-#[test]
-#[ignore = "needs the binary of an older version: run tests/cluster/upgrade.sh"]
-fn level_16_data_directory_opens() {
-    check_directory_opens(&old_binary(LEVEL_16_DIR_VARIABLE));
 }
 
 #[test]
@@ -97,39 +75,6 @@ fn check_rollback_and_upgrade(dir_variable: &str) {
             transfer_leadership(world, 1);
         });
         assert_eq!(long_run::unequal_states(&world), None);
-    }
-}
-
-/// Lets an old server write a snapshot and further log entries, kills it, and reads the data with
-/// this version.
-fn check_directory_opens(old: &Path) {
-    let mut world = World::prepare(Network::alone(), 1, 0, DISK_MEGABYTES);
-    world.machines[0].install(old);
-    world.launch();
-    let server = &mut world.machines[0];
-    // Write more Raft log entries than the default snapshot threshold, so that the server takes a
-    // snapshot.
-    assert_eq!(write_values(server, "early/", 500, 9000, 100), 9000);
-    within(DEADLINE, "a snapshot", || {
-        let mut files = fs::read_dir(server.data().join("raft/snapshots")).ok()?.flatten();
-        files.any(|file| file.path().extension() == Some("snap".as_ref())).then_some(())
-    });
-    assert_eq!(write_values(server, "late/", 20, 20, 100), 20);
-    let service = json!({"Node": "db", "Address": "10.9.9.9", "Service": {"Service": "db"}});
-    assert_eq!(server.put("/v1/catalog/register", &service.to_string()), "true");
-    let contents = |server: &Machine| {
-        let instances = server.get_json("/v1/catalog/service/db");
-        (server.get_json("/v1/kv/?recurse"), instances[0]["Address"].clone())
-    };
-    let written = contents(server);
-    assert!(written.0.as_array().unwrap().len() >= 520 && written.1 == "10.9.9.9");
-    // Start the new version twice. The first start may convert the old version's data directory to
-    // the current storage format. The second start checks that the converted directory opens.
-    for _ in 0..2 {
-        server.kill();
-        server.install(&binary("lictor"));
-        server.restart();
-        assert!(contents(server) == written, "the data differs after the upgrade");
     }
 }
 
@@ -177,7 +122,7 @@ fn level_8_servers_can_roll_back_until_last_upgrade() {
         assert_eq!(world.machines[0].put("/v1/internal/service-routes", changes), "true");
     });
     step(&mut world, &|world| {
-        assert_old_binary_exits(&mut world.machines[0], &old);
+        assert_old_binary_exits(&mut world.machines[0], &old, NEWER_FORMAT_ERROR);
         start_server(world, 0, &new);
     });
 }
@@ -242,7 +187,7 @@ fn level_0_servers_can_roll_back_until_last_upgrade() {
         }
     });
     run_under_load(&mut world, &mut histories, |world| {
-        assert_old_binary_exits(&mut world.machines[first], &old);
+        assert_old_binary_exits(&mut world.machines[first], &old, NEWER_FORMAT_ERROR);
         start_server(world, first, &new);
     });
 }
@@ -326,14 +271,14 @@ fn wait_for_cluster_id(world: &World) {
     }
 }
 
-/// Starts the older version on a server's data. It must exit with advice and leave the data
+/// Starts the older version on a server's data. It must exit with `error` and leave the data
 /// unchanged.
-fn assert_old_binary_exits(machine: &mut Machine, old: &Path) {
+fn assert_old_binary_exits(machine: &mut Machine, old: &Path, error: &str) {
     machine.end(Signal::SIGTERM);
     let checksums = "find data/raft -type f -exec sha256sum '{}' + | sort";
     let before = machine.stdout(checksums);
     machine.install(old);
     machine.relaunch();
-    wait_for_exit(machine, NEWER_FORMAT_ERROR);
+    wait_for_exit(machine, error);
     assert_eq!(machine.stdout(checksums), before);
 }
