@@ -164,7 +164,7 @@ def write_intentions(phase, reads):
     call("PUT", f"{exact}*", {"Action": "deny"})
     call("PUT", f"{exact}{phase}-deleted", {"Action": "allow"})
     call("DELETE", f"{exact}{phase}-deleted")
-    with_id = {"SourceName": "web", "DestinationName": f"{phase}-cache", "Action": "allow", "Meta": {"owner": phase}}
+    with_id = {"SourceName": "web", "DestinationName": f"{phase}-cache", "Action": "allow", "Description": phase}
     call("POST", "/v1/connect/intentions", with_id)
     reads.add("/v1/connect/intentions")
     reads.add(f"/v1/config/service-intentions/{phase}-db")
