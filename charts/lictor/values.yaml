@@ -13,8 +13,7 @@ global:
   enabled: true
   # With "strict", the label lictor.dev/connect-inject alone protects a namespace: its pods use the transparent proxy and
   # have qualified names. This turns on connectInject.transparentProxy.defaultEnabled, global.enableConsulNamespaces,
-  # server.identifyCallers and server.caBackup. It also encrypts the servers' data, and selects their strict security
-  # profile; see docs/operations/teams.md.
+  # server.identifyCallers and server.caBackup. It also encrypts the servers' data.
   # @schema [consul, strict]
   profile: consul
   # Prefix of all object names, at most 45 characters. If empty, the release name is used. Changing the prefix creates a

@@ -17,7 +17,6 @@ use lictor_api::{
         gateway_api::{RecordChanges, RecordDigest},
         kubernetes::{RouteChanges, ServiceRoute},
         peering::{EstablishRequest, Peering, TokenRequest},
-        security::SecuritySettings,
         txn::{TxnError, TxnOp},
     },
 };
@@ -163,11 +162,6 @@ pub trait Servers: Send + Sync + 'static {
     fn attached_routes(
         &self,
     ) -> impl Future<Output = Result<AttachedRoutesReport, ServersError>> + Send;
-
-    /// Reads the security profile and its exceptions.
-    fn security_settings(
-        &self,
-    ) -> impl Future<Output = Result<SecuritySettings, ServersError>> + Send;
 
     /// Updates and removes Gateway API records atomically.
     fn change_gateway_records(

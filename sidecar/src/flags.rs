@@ -185,7 +185,7 @@ struct ProxyFlags {
     #[arg(long, env = "LICTOR_STATE_DIR", value_name = "DIR")]
     state_dir: Option<String>,
     /// Directory that may hold a gateway's key files; repeatable [default:
-    /// any; under the strict profile /consul/userconfig]
+    /// /etc/consul-gateway/NAME and /consul/userconfig; any unless ACLs deny by default]
     #[arg(long, env = "LICTOR_KEY_DIRECTORY", value_name = "DIR", value_parser = parse_key_directory)]
     key_directory: Vec<String>,
     /// Networks that may connect to a mesh gateway, separated by commas [default: all]

@@ -9,7 +9,6 @@ bench_revocation() {
         -bind "127.0.$site.$number" -client "127.0.$site.$number" -retry-join-wan "127.0.$site.1" -hcl "
         primary_datacenter = \"dc1\"
         default_intention_policy = \"allow\"
-        security { profile = \"strict\" }
         connect { ca_config { csr_max_per_second = 0 } }
         acl { enabled = true, default_policy = \"deny\", tokens { initial_management = \"root\", replication = \"root\" } }"
       address=127.0.$site.$number

@@ -23,10 +23,9 @@ fn only_the_strict_profile_gives_transparent_pods_with_qualified_names() {
             operator["sidecar"]["transparentProxy"]["enabled"] == true,
             operator["inject"]["qualifiedNames"] == true,
             operator["requireSecurityRecords"] == true,
-            render.contains(r#""profile": "strict""#),
             !render.contains("The transparent proxy is off"),
         ];
-        assert_eq!(effects, [setting == STRICT; 5], "{setting}");
+        assert_eq!(effects, [setting == STRICT; 4], "{setting}");
     }
     assert!(install_notes(&helm, "global.profile=strict").contains("To protect a new namespace"));
 }

@@ -269,13 +269,9 @@ fn gateway_jobs_forward_traffic() {
 }
 
 #[test]
-fn documented_binding_rule_lets_a_terminating_gateway_serve_its_link() {
+fn workload_identity_lets_a_terminating_gateway_serve_its_link() {
     let network = Network::new();
     let host = Host::start(&network, true);
-    let manual = include_str!("../../docs/nomad.md");
-    let (_, rest) = manual.split_once("lictor acl binding-rule create").unwrap();
-    let (flags, _) = rest.split_once("\n```").unwrap();
-    host.must(&format!("consul acl binding-rule create{flags}"));
     let mut legacy = task_group(&host, "legacy", "Legacy", &[], &json!({}));
     legacy["Services"] = json!([{ "Name": "legacy", "PortLabel": "http" }]);
     publish_port(&mut legacy);

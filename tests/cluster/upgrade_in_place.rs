@@ -24,7 +24,7 @@ fn start_agent(network: &Network, host: u8) -> Machine {
     let mut machine = network.machine(&format!("node-{host}"), Ipv4Addr::new(10, 0, 0, host));
     let mut config = json!({
         "bind_addr": machine.address(), "retry_join": ["10.0.0.1"],
-        "acl": {"enabled": true, "default_policy": "deny"},
+        "acl": {"enabled": true, "default_policy": "deny", "enable_token_persistence": false},
     });
     if host == 1 {
         config["server"] = json!(true);

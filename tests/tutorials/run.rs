@@ -1,4 +1,4 @@
-//! `lictor run` against a server with ACLs and the strict profile.
+//! `lictor run` against a server with ACLs.
 
 use std::{
     fs,
@@ -23,7 +23,7 @@ struct Mesh {
 impl Mesh {
     fn start() -> Self {
         let acl = json!({ "enabled": true, "default_policy": "deny", "tokens": { "initial_management": ROOT } });
-        let agent = Agent::server(json!({ "acl": acl, "security": { "profile": "strict" } }));
+        let agent = Agent::server(json!({ "acl": acl }));
         agent.cli_stdout(&["intention", "create", "-token", ROOT, "web", "api"]);
         Self { agent, commands: AtomicUsize::new(0) }
     }

@@ -12,13 +12,12 @@ use crate::types::catalog::ConnectProxyConfig;
 /// One tested release of each supported minor version. Nomad runs the first one.
 pub const SUPPORTED_ENVOY_VERSIONS: [&str; 5] = ["1.40.2", "1.39.3", "1.38.3", "1.37.0", "1.36.4"];
 
-/// Query parameter for reading `proxy-defaults`. Under a rule for Envoy, the response has only
-/// `Config`, [`RESTRICTED_FIELD`] and [`NEEDS_TICKET_FIELD`], even if the entry does not exist.
-/// For a local sidecar, the response has these two fields as its agent last learned them.
+/// Query parameter for reading a local sidecar. The response then has only [`RESTRICTED_FIELD`].
+/// During a rolling upgrade, `connect envoy` of 0.5.0 also sends it for `proxy-defaults`.
 pub const BOOTSTRAP_PARAMETER: &str = "envoy-bootstrap";
-/// Response field that is true if [`static_resource_keys`] need a local flag.
+/// Response field that is true if the agent does not allow [`static_resource_keys`].
 pub const RESTRICTED_FIELD: &str = "IsBootstrapRestricted";
-/// Response field that is true under the rule `envoy-token`.
+/// Response field that makes `connect envoy` of 0.5.0 apply the rule `envoy-token`.
 pub const NEEDS_TICKET_FIELD: &str = "NeedsTicket";
 /// Query parameter for reading a local sidecar. The response then has only [`TICKET_FIELD`].
 pub const TICKET_PARAMETER: &str = "proxy-ticket";

@@ -17,3 +17,5 @@ pub mod v1 {
 
 /// The protocol version sent with every request.
 pub const PROTOCOL_VERSION: u32 = 1;
+/// Maximum time for which a server holds a call of `Forward.AwaitAclChange`.
+pub const ACL_CHANGE_WAIT: std::time::Duration = std::time::Duration::from_secs(300);

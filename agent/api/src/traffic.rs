@@ -36,9 +36,6 @@ pub const MAX_SERIES_PER_REPORT: usize = 1000;
 /// Maximum number of address lookups in one message.
 pub const MAX_LOOKUPS: usize = 256;
 
-/// Maximum number of undeclared ports in a report.
-pub const MAX_UNDECLARED_PORTS: usize = 64;
-
 /// Maximum size of an encoded report.
 pub const MAX_REPORT_BYTES: usize = 2 << 20;
 

@@ -28,6 +28,7 @@ use http::Uri;
 use lictor_api::{
     Secret,
     client::{self, Client},
+    envoy_settings::static_resource_keys,
 };
 use lictor_cli::{Subcommand, api_flags::AgentFlags, output};
 use lictor_sidecar::config::bootstrap::{AgentAddress, AgentTls, Bootstrap};
@@ -69,7 +70,7 @@ pub struct EnvoyCommand {
     #[arg(long, env = "CONSUL_GRPC_CAPATH")]
     grpc_ca_path: Option<String>,
     /// Address of the proxy's admin listener; by default 127.0.0.1:19000, or a private Unix socket
-    /// for Envoy under the strict profile
+    /// for an Envoy with an ACL token
     #[arg(long, value_parser = listen_address)]
     admin_bind: Option<SocketAddr>,
     #[command(flatten)]
@@ -118,11 +119,12 @@ impl Subcommand for EnvoyCommand {
     const DETAILS: &'static str = "\
 The command generates a bootstrap file in memory and replaces itself with Envoy. The file includes
 the metrics and tracing keys of the proxy's Config and of proxy-defaults. Envoy receives all other
-configuration from the agent's gRPC port. Hot restart is off unless Envoy's arguments enable it.
+configuration from the agent's gRPC port. Unless Envoy's arguments say otherwise, hot restart is off,
+and a drain takes 30 seconds.
 
 -bootstrap prints the file for Envoy or lictor-sidecar. Nomad uses this before it starts a sidecar.
-The file contains the ACL token, and so does Envoy's admin API. Keep both private. Under the
-strict profile, a ticket for this sidecar or gateway replaces the token.
+In the file, a ticket for this sidecar or gateway replaces the ACL token. Envoy's admin API shows
+the ticket too, so keep both private.
 
 Gateways do not run on Envoy. Without -bootstrap, -gateway runs lictor's proxy, like
 'lictor connect proxy'.
@@ -156,9 +158,10 @@ impl EnvoyCommand {
         self.admin_bind.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 19000)))
     }
 
-    /// The name is random, so that another user cannot take it first.
-    fn admin_socket(&self, sidecar: &Sidecar) -> Option<String> {
-        (sidecar.needs_ticket && self.admin_bind.is_none()).then(|| {
+    /// Returns the socket that hides a token from other users. Its name is random, so that none of
+    /// them can take it first.
+    fn admin_socket(&self, has_token: bool) -> Option<String> {
+        (has_token && self.admin_bind.is_none()).then(|| {
             let name = format!("lictor-envoy-{:016x}.sock", RandomState::new().hash_one(0_u8));
             std::env::temp_dir().join(name).display().to_string()
         })
@@ -323,13 +326,8 @@ impl EnvoyCommand {
             None => lookup::grpc_address(&client, &api).await?,
         };
         let (agent, tls) = self.agent(&address, &api)?;
-        let needs_ticket = match &target.sidecar {
-            Some(sidecar) => sidecar.needs_ticket,
-            None if token.is_none() => false,
-            None => self.rules(&client, &target.id).await?.is_some_and(|it| it.needs_ticket),
-        };
-        if token.is_some() && needs_ticket {
-            token = Some(Box::pin(lookup::ticket(&client, &target.id, self.bootstrap)).await?);
+        if token.is_some() {
+            token = Box::pin(self.ticket(&client, &target.id)).await?.or(token);
         }
         self.log_step(&format!(
             "the agent's gRPC address is {address} (TLS: {}, ACL token: {})",
@@ -345,7 +343,8 @@ impl EnvoyCommand {
             admin: Some(self.admin_address()),
             gateway_health_listener: target.health_listener,
         };
-        let Some(sidecar) = target.sidecar else { return Ok(bootstrap.to_value()) };
+        let Some(mut sidecar) = target.sidecar else { return Ok(bootstrap.to_value()) };
+        sidecar.admin_socket = self.admin_socket(bootstrap.token.is_some());
         let keys = Vec::from_iter(sidecar.proxy.config.keys());
         self.log_step(&format!("the proxy's Config has the keys {keys:?}"));
         let Rendered { document, errors, warnings } = sidecar.render(&bootstrap, &self.envoy)?;
@@ -357,14 +356,14 @@ impl EnvoyCommand {
         Ok(document)
     }
 
-    /// COMPAT: `-no-central-config` works without an agent. The rules are then unknown.
-    async fn rules(&self, client: &Client, id: &str) -> anyhow::Result<Option<lookup::Defaults>> {
-        match Box::pin(lookup::rules(client, id)).await {
+    /// COMPAT: `-no-central-config` works without an agent. There is no ticket then.
+    async fn ticket(&self, client: &Client, id: &str) -> anyhow::Result<Option<Secret>> {
+        match Box::pin(lookup::ticket(client, id, self.bootstrap)).await {
             Err(error) if self.no_central_config && lookup::is_unreachable(&error) => {
-                warn(format!("Envoy gets the ACL token and an admin port: {error:#}"));
+                warn(format!("the bootstrap contains the ACL token: {error:#}"));
                 Ok(None)
             }
-            rules => rules.map(Some),
+            ticket => ticket.map(Some),
         }
     }
 
@@ -377,12 +376,7 @@ impl EnvoyCommand {
             }
         };
         if self.no_central_config {
-            let mut sidecar = Sidecar::default();
-            if let Some(rules) = self.rules(client, &id).await? {
-                sidecar.add_rules(&rules);
-            }
-            sidecar.admin_socket = self.admin_socket(&sidecar);
-            let (service, sidecar) = (id.clone(), Some(sidecar));
+            let (service, sidecar) = (id.clone(), Some(Sidecar::default()));
             return Ok(Target { id, service, health_listener: None, sidecar });
         }
         self.log_step(&format!("looking up proxy {id:?} and proxy-defaults"));
@@ -394,18 +388,14 @@ impl EnvoyCommand {
         };
         let defaults = Box::pin(lookup::defaults(client)).await;
         let has_servers = !defaults.as_ref().is_ok_and(|it| it.is_saved);
-        if !has_servers || defaults.is_err() {
-            sidecar.add_rules(&Box::pin(lookup::known_rules(client, &id)).await?);
-        }
         match defaults {
-            Ok(defaults) => {
-                sidecar.add_rules(&defaults);
-                sidecar.merge_defaults(defaults.config);
-            }
+            Ok(defaults) => sidecar.merge_defaults(defaults.config),
             Err(error) => self
                 .report_missing_settings(&[format!("proxy-defaults cannot be read: {error:#}")])?,
         }
-        sidecar.admin_socket = self.admin_socket(&sidecar);
+        if !static_resource_keys(&sidecar.proxy.config).is_empty() {
+            sidecar.is_restricted = Box::pin(lookup::is_restricted(client, &id)).await?;
+        }
         let service = sidecar.proxy.destination_service_name.clone();
         if !self.bootstrap && has_servers {
             lookup::check_token(client, &service).await?;

@@ -18,9 +18,6 @@
 {{- $_ := set $root.Values.server . (ne (dig "server" . nil $given | toString) "false") }}
 {{- end }}
 {{- end }}
-{{- if or (include "lictor.isSecondary" $root) (not (include "lictor.on" (list $root $root.Values.server.enabled))) }}
-{{- include "lictor.note" (list $root "global.profile=strict does not set the servers' security profile here: set security.profile on the primary datacenter's servers") }}
-{{- end }}
 {{- $_ := set $inject.transparentProxy "defaultEnabled" true }}
 {{- $_ := set $root.Values.global "enableConsulNamespaces" true }}
 {{- end }}

@@ -54,8 +54,6 @@
 {{- $_ := set $config "retry_join" (list $pods) }}
 {{- /* A failed server stays a voter, because its pod returns under the same name. */}}
 {{- $_ := set $config "autopilot" (dict "min_quorum" $replicas) }}
-{{- /* A scale-down keeps the volumes, and their servers may return at any later time. */}}
-{{- $_ := set $config "server_rejoin_age_max" "87600h" }}
 {{- end }}
 {{- if $global.federation.enabled }}
 {{- $config = mergeOverwrite $config (include "lictor.federationConfig" . | fromJson) }}
@@ -74,9 +72,6 @@
 {{- end }}
 {{- with include "lictor.caBackupSecret" . }}
 {{- $_ := set $config.kubernetes "ca_backup_secret" . }}
-{{- end }}
-{{- if and (include "lictor.isStrict" .) (not (include "lictor.isSecondary" .)) }}
-{{- $_ := set $config "security" (dict "profile" "strict") }}
 {{- end }}
 {{- if .Values.server.identifyCallers }}
 {{- $_ := set $config.kubernetes "identify_callers" true }}
@@ -129,7 +124,7 @@ and a token. */}}
 {{- $config := dict
   "addresses" (dict "https" $any "grpc_tls" $any)
   "ports" (dict "https" (int $external.httpsPort) "grpc_tls" (int $external.grpcPort))
-  "tls" (dict "auto" true "auto_names" (compact (list $external.tlsServerName)))
+  "tls" (dict "auto" true "auto_names" (compact (list $external.tlsServerName)) "grpc" (dict "verify_incoming" false))
   "kubernetes" (dict
     "namespace" .Release.Namespace
     "operator_service_account" (printf "%s/%s-operator" .Release.Namespace (include "lictor.fullname" .))

@@ -52,6 +52,22 @@ pub fn boolean(pairs: &Pairs, name: &str) -> Result<Option<bool>, InvalidValue> 
     parse(pairs, name, "a boolean", parse_bool)
 }
 
+/// Parses the annotation `name` as ports and ranges, such as `4369,9100-9200`. Returns the first and
+/// last port of each.
+pub fn port_ranges(pairs: &Pairs, name: &str) -> Result<Vec<(u16, u16)>, InvalidValue> {
+    const MAX_RANGES: usize = 64;
+    let range = |item: &str| {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        let (first, last): (u16, u16) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
+        (0 < first && first <= last).then_some((first, last))
+    };
+    let ranges = parse(pairs, name, "a list of up to 64 ports or ascending ranges", |text| {
+        let ranges: Vec<(u16, u16)> = text.split(',').map(range).collect::<Option<_>>()?;
+        (ranges.len() <= MAX_RANGES).then_some(ranges)
+    });
+    ranges.map(Option::unwrap_or_default)
+}
+
 /// Fails for a misspelling of `name`. Use it where a missing annotation would admit more traffic.
 pub fn check_spelling(pairs: &Pairs, name: &str) -> Result<(), InvalidValue> {
     let mut names = pairs.keys().filter_map(|key| {

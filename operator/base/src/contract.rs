@@ -20,6 +20,8 @@ pub const INJECT: &str = "connect-inject";
 pub const KUBERNETES_SERVICE: &str = "kubernetes-service";
 /// The application's ports, as numbers or container port names.
 pub const SERVICE_PORT: &str = "connect-service-port";
+/// Annotation with the ranges of ports that mesh callers may reach without a further declaration.
+pub const INBOUND_PORT_RANGES: &str = "inbound-port-ranges";
 /// The port that receives mesh traffic. Defaults to the first port.
 pub const SERVICE_DEFAULT_PORT: &str = "connect-service-default-port";
 /// The instance's tags.

@@ -20,9 +20,9 @@ use lictor_api::{
 use lictor_operator_base::{
     annotations::{self, InvalidValue, Pairs},
     contract::{
-        INJECT, INJECT_STATUS, INJECTED, PROXY_CONFIG, REDIRECT, RESERVED_META,
-        SERVICE_DEFAULT_PORT, SERVICE_META, SERVICE_PORT, SIDECAR, TRANSPARENT_PROXY,
-        UNPRIVILEGED_PORT_SYSCTL, VOLUME,
+        INBOUND_PORT_RANGES, INJECT, INJECT_STATUS, INJECTED, PROXY_CONFIG, REDIRECT,
+        RESERVED_META, SERVICE_DEFAULT_PORT, SERVICE_META, SERVICE_PORT, SIDECAR,
+        TRANSPARENT_PROXY, UNPRIVILEGED_PORT_SYSCTL, VOLUME,
     },
     pod::{self, MAX_PORTS, MAX_SERVICES},
 };
@@ -184,6 +184,7 @@ pub fn validate(pod: &Pod, default_inject: bool) -> Result<Verdict, InjectionErr
         return Err(InjectionError::TooLarge(bytes));
     }
     check_service(pairs, pod)?;
+    annotations::port_ranges(pairs, INBOUND_PORT_RANGES)?;
     check_meta(pairs)?;
     check_proxy_config(pairs, pod).map_err(InjectionError::ProxyConfig)?;
     let upstreams = check_upstreams(pairs, pod)?;

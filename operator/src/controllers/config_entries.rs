@@ -30,7 +30,7 @@ use kube::{
     ResourceExt as _,
     api::{Patch, PatchParams},
 };
-use lictor_api::types::{config_entry::SERVICE_INTENTIONS, security::Rule};
+use lictor_api::types::config_entry::SERVICE_INTENTIONS;
 use lictor_crds::{KINDS, schema::Condition};
 use lictor_injection::intentions::IntentionTable;
 use lictor_operator_base::{
@@ -202,12 +202,7 @@ impl<S: Servers> Controller<S> {
     }
 
     /// Adds the ServiceIntentions objects to `rules`, and passes them to the exposure controller.
-    async fn publish_security_rules(&self, mut rules: MeshSecurityRules, owners: &Owners) {
-        if rules.lacks_permission() {
-            // Without the settings, assume that the ports are open.
-            let settings = self.context.servers.security_settings().await;
-            rules.requires_permission = settings.is_ok_and(|it| it.enforces(Rule::PermissiveMode));
-        }
+    fn publish_security_rules(&self, mut rules: MeshSecurityRules, owners: &Owners) {
         let objects = self.listed_objects().filter(|object| !object.is_terminating());
         let intentions = objects.filter(|object| object.kind.entry == SERVICE_INTENTIONS);
         rules.intentions = intentions
@@ -338,7 +333,7 @@ impl<S: Servers> Controller<S> {
             }
         }
         self.publish_stored_chains(chains);
-        self.publish_security_rules(rules, owners).await;
+        self.publish_security_rules(rules, owners);
         self.context.protocols.send_if_modified(|known| known.replace(protocols) != *known);
         outcomes
     }

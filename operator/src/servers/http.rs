@@ -38,7 +38,6 @@ use lictor_api::{
             ESTABLISH_PATH, EstablishRequest, PEERINGS_PATH, Peering, TOKEN_PATH, TokenRequest,
         },
         rebuild::{NameOwners, POSITION_PARAMETER, REBUILD_PATH, RebuildStatus},
-        security::{SECURITY_PATH, SETTINGS_QUERY, SecurityReport, SecuritySettings},
         security_records::{SECURITY_RECORDS_PATH, SecurityRecords},
         txn::{TxnError, TxnOp},
     },
@@ -393,11 +392,6 @@ impl Servers for HttpServers {
 
     async fn attached_routes(&self) -> Result<AttachedRoutesReport, ServersError> {
         self.get(ATTACHED_ROUTES_PATH, &[]).await
-    }
-
-    async fn security_settings(&self) -> Result<SecuritySettings, ServersError> {
-        let report: SecurityReport = self.get(SECURITY_PATH, SETTINGS_QUERY).await?;
-        Ok(report.settings)
     }
 
     async fn change_gateway_records(&self, changes: &RecordChanges) -> Result<(), ServersError> {

@@ -19,7 +19,6 @@ use lictor_api::{
         health::HealthCheck,
         kubernetes::RouteName,
         peering::PeeringState,
-        security::SecuritySettings,
         txn::{CheckTxnOp, NodeTxnOp, ServiceTxnOp},
     },
 };
@@ -388,10 +387,6 @@ impl Servers for MemoryServers {
 
     async fn attached_routes(&self) -> Result<AttachedRoutesReport, ServersError> {
         Ok(AttachedRoutesReport::default())
-    }
-
-    async fn security_settings(&self) -> Result<SecuritySettings, ServersError> {
-        Ok(SecuritySettings::default())
     }
 
     async fn change_gateway_records(&self, changes: &RecordChanges) -> Result<(), ServersError> {

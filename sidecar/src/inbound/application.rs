@@ -140,26 +140,11 @@ impl Application {
         caller: IpAddr,
     ) -> Result<Connected, Outcome> {
         let proxy = self.state.snapshot.borrow().proxy.clone().unwrap_or_default();
-        let plan = build_dial_plan(&proxy, self.fixed, port)
-            .inspect_err(|_| self.report_if_undeclared(&proxy, port))?;
+        let plan = build_dial_plan(&proxy, self.fixed, port)?;
         if proxy.pod.is_some() {
             self.refuse_upstream_port(plan.port)?;
         }
-        let connected = self.dial(&plan, &proxy, caller).await?;
-        self.report_if_undeclared(&proxy, port);
-        Ok(connected)
-    }
-
-    /// The servers do not see target ports, so they need this report for the rule `declared-ports`.
-    fn report_if_undeclared(&self, proxy: &v1::Proxy, port: Option<u16>) {
-        let Some((pod, port)) = proxy.pod.as_ref().zip(port) else { return };
-        let is_own = !pod.default_port_only && !pod.foreign_ports.contains(&port.into());
-        if is_own
-            && port != self.default_port(proxy)
-            && pod.declared_ports.as_ref().is_some_and(|it| !it.ports.contains(&port.into()))
-        {
-            self.state.traffic.note_undeclared_port(port);
-        }
+        self.dial(&plan, &proxy, caller).await
     }
 
     /// Connects to the address and port that a client without mTLS has dialed.
@@ -337,8 +322,7 @@ fn build_dial_plan(
         if pod.default_port_only || pod.foreign_ports.contains(&port.into()) {
             return Err(port_refused_outcome(port, "it belongs to another service of this pod"));
         }
-        let enforced = pod.declared_ports.as_ref().filter(|it| it.enforced);
-        if enforced.is_some_and(|it| !it.ports.contains(&port.into())) {
+        if pod.declared_ports.as_ref().is_some_and(|declared| is_refused(declared, port)) {
             let reason = Rule::DeclaredPorts.cite("the pod does not declare it");
             return Err(port_refused_outcome(port, &reason));
         }
@@ -357,6 +341,14 @@ fn build_dial_plan(
         None => (Address::Configured(host), None),
     };
     Ok(DialPlan { port, first, second })
+}
+
+/// Applies the rule `declared-ports`.
+fn is_refused(declared: &v1::DeclaredPorts, port: u16) -> bool {
+    let port = u32::from(port);
+    (declared.enforced || !declared.ranges.is_empty())
+        && !declared.ports.contains(&port)
+        && !declared.ranges.iter().any(|range| (range.first..=range.last).contains(&port))
 }
 
 fn describe_dial_error(error: &DialError, proxy: &v1::Proxy, port: u16) -> String {
@@ -427,13 +419,16 @@ mod tests {
     }
 
     #[test]
-    fn undeclared_port_is_refused_if_the_rule_is_enforced() {
-        for enforced in [false, true] {
-            let declared = v1::DeclaredPorts { ports: vec![6061, 9090], enforced };
+    fn port_is_refused_unless_it_is_declared_or_in_a_range() {
+        for ranges in [vec![], vec![v1::PortRange { first: 7000, last: 7009 }]] {
+            let has_range = !ranges.is_empty();
+            let declared =
+                v1::DeclaredPorts { ports: vec![6061, 9090], enforced: !has_range, ranges };
             let proxy = pod_proxy(|pod| pod.declared_ports = Some(declared));
-            assert_eq!(describe_dial_attempts(&proxy, Some(6060)) == "refused", enforced);
+            let is_refused = |port| describe_dial_attempts(&proxy, Some(port)) == "refused";
+            assert!([6060, 6999, 7010, 9090].map(is_refused).iter().all(|refused| *refused));
+            assert_eq!([7000, 7009].map(is_refused), [!has_range; 2]);
             assert_eq!(describe_dial_attempts(&proxy, Some(6061)), "10.0.0.1:6061");
-            assert_eq!(describe_dial_attempts(&proxy, Some(9090)), "refused");
             assert_ne!(describe_dial_attempts(&proxy, None), "refused");
         }
     }

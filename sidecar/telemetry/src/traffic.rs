@@ -18,7 +18,7 @@ use std::{collections::BTreeSet, mem, sync::Arc, time::Instant};
 
 use lictor_api::{
     mesh::v1::ReportedProblem,
-    traffic::{MAX_SERIES_PER_REPORT, MAX_UNDECLARED_PORTS, v1},
+    traffic::{MAX_SERIES_PER_REPORT, v1},
 };
 use lictor_sidecar_base::outcome::Class;
 use parking_lot::Mutex;
@@ -43,8 +43,6 @@ struct Counters {
     /// Each open connection holds a reference to its key. A report removes the unused keys.
     open: Mutex<BTreeSet<Arc<SeriesKey>>>,
     waits: Waits,
-    /// The ports that callers have used since the last report, and that the pod does not declare.
-    undeclared_ports: Mutex<BTreeSet<u16>>,
 }
 
 /// Counts a TCP connection as open until it is dropped.
@@ -94,17 +92,6 @@ impl Traffic {
     #[inline]
     pub fn count_call(&self, labels: &Labels<&str>, hint: &SeriesHint, call: Call) {
         self.counters.count(&labels.with_linked_service(&self.linked_service), hint, call);
-    }
-
-    pub fn note_undeclared_port(&self, port: u16) {
-        let mut ports = self.counters.undeclared_ports.lock();
-        if ports.len() < MAX_UNDECLARED_PORTS {
-            ports.insert(port);
-        }
-    }
-
-    pub fn take_undeclared_ports(&self) -> Vec<u32> {
-        mem::take(&mut *self.counters.undeclared_ports.lock()).into_iter().map(u32::from).collect()
     }
 
     /// Returns the waiting calls of a pair.

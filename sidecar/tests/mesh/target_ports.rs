@@ -4,7 +4,6 @@
 //! address, where a relay leads back to the destination's sidecar.
 
 use std::{
-    collections::BTreeSet,
     io::ErrorKind,
     net::{IpAddr, Ipv4Addr, SocketAddr},
 };
@@ -123,36 +122,23 @@ async fn wait_for_response_from(to: impl Into<SocketAddr> + Copy, name: &str, fr
 
 #[tokio::test]
 #[ignore = "needs root and ip"]
-async fn undeclared_port_is_reported_whether_it_is_used_or_refused() {
+async fn undeclared_port_is_refused_until_a_range_covers_it() {
     let machines = TestNamespaces::new();
-    let mut pods = Pods::start_caller_and_destination(&machines).await;
+    let pods = Pods::start_caller_and_destination(&machines).await;
     let mesh = std::sync::Arc::clone(&pods.pair.server.mesh);
     pods.add_service_port(80, pods.endpoint(pods.relay.address, pods.default_port));
     pods.add_service_port(81, pods.endpoint(pods.relay.address, pods.second_port));
-    for enforced in [true, false] {
+    let port = u32::from(pods.second_port);
+    for ranges in [vec![], vec![v1::PortRange { first: port, last: port }]] {
+        let enforced = ranges.is_empty();
         mesh.update_sidecar_config("db", |response| {
             let pod = response.proxy.as_mut().unwrap().pod.as_mut().unwrap();
-            pod.declared_ports = Some(v1::DeclaredPorts { ports: Vec::new(), enforced });
+            pod.declared_ports = Some(v1::DeclaredPorts { ports: Vec::new(), enforced, ranges });
         });
-        let reports = &mesh.reports;
-        reports.collect("db").await;
-        let earlier = reports.received_from("db").len();
         wait_for_response_from((CLUSTER_IP, 80), "default", machines.families[0].here).await;
         let follows_rule = || async { call((CLUSTER_IP, 81)).await.is_none() == enforced };
         eventually("the sidecar follows the rule", follows_rule).await;
-        reports.collect("db").await;
-        let received = reports.received_from("db").split_off(earlier);
-        let ports = received.into_iter().flat_map(|it| it.report.undeclared_ports);
-        assert_eq!(BTreeSet::from_iter(ports), [pods.second_port.into()].into(), "{enforced}");
     }
-
-    let earlier = mesh.reports.received_from("db").len();
-    pods.pair.server.restart();
-    eventually("a restarted server gets the port without a new call", || async {
-        let received = mesh.reports.received_from("db").split_off(earlier);
-        received.iter().any(|it| it.report.undeclared_ports == [u32::from(pods.second_port)])
-    })
-    .await;
 }
 
 #[tokio::test]

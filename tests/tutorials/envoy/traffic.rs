@@ -18,7 +18,7 @@ fn envoy_routes_to_sidecars_and_gateways() {
     let application = mesh.start_instance("api", "api-1");
     let _other = mesh.start_instance("other", "other");
     let _legacy = mesh.start_external_instance("legacy", "legacy");
-    mesh.start_terminating_gateway();
+    mesh.start_terminating_gateway("legacy");
     mesh.envoy = Some(tools::envoy());
     let pair = Pair::with_application(mesh, application);
     run_checks!(

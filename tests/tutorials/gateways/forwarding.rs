@@ -103,7 +103,8 @@ pub(super) fn plain_requests_are_redirected_to_https(edge: &mut Edge) {
 pub(super) fn access_log_describes_the_client(edge: &mut Edge) {
     let defaults = json!({ "Config": { "protocol": "http" }, "AccessLogs": { "Enabled": true } });
     edge.mesh.write_entry("proxy-defaults", "global", defaults);
-    let client = edge.serve_blue("logged", json!({ "Clients": { "TrustedHops": 1 } }));
+    let clients = json!({ "TrustedHops": 1, "TrustedProxies": ["127.0.0.1"] });
+    let client = edge.serve_blue("logged", json!({ "Clients": clients }));
     client.wait_for_outcome("GET /", "blue");
     let headers = ["x-forwarded-for: 203.0.113.9", "user-agent: a status=500"];
     client.connect().exchange("POST /logged", &headers, b"1234567").unwrap();

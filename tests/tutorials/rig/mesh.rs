@@ -113,10 +113,10 @@ impl Mesh {
         application
     }
 
-    /// Starts a terminating gateway for all services without a sidecar.
-    pub(crate) fn start_terminating_gateway(&mut self) {
+    /// Starts a terminating gateway for `service`. The link `*` would not reach loopback.
+    pub(crate) fn start_terminating_gateway(&mut self, service: &str) {
         let name = "egress";
-        self.write_entry("terminating-gateway", name, json!({ "Services": [{ "Name": "*" }] }));
+        self.write_entry("terminating-gateway", name, json!({ "Services": [{ "Name": service }] }));
         let definition = json!({
             "Kind": "terminating-gateway", "Name": name,
             "Address": "127.0.0.1", "Port": ports::free(),
@@ -253,7 +253,7 @@ impl Pair {
     pub(crate) fn start_behind_gateway() -> Self {
         let mut mesh = Mesh::start("http");
         let application = mesh.start_external_instance("api", "api-1");
-        mesh.start_terminating_gateway();
+        mesh.start_terminating_gateway("api");
         Self::with_application(mesh, application)
     }
 

@@ -99,6 +99,9 @@ pub struct Enrollment {
     pub node_token: Secret,
     pub acls_allow_by_default: bool,
     pub intentions_allow_by_default: bool,
+    /// The inviting server's `security.allow_plaintext`.
+    #[serde(default)]
+    pub allows_plaintext: bool,
     /// INVARIANT: absent for [`JoinRole::Client`].
     pub server: Option<ServerEnrollment>,
 }

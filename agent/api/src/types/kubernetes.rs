@@ -174,6 +174,9 @@ pub struct PodSettings {
     /// expose no listener on 127.0.0.1.
     #[serde(skip_serializing_if = "is_default")]
     pub auxiliary_ports: Vec<u16>,
+    /// The first and last port of each range in `inbound-port-ranges`. They count as declared.
+    #[serde(skip_serializing_if = "is_default")]
+    pub port_ranges: Vec<(u16, u16)>,
 }
 
 /// The protocol of an application port. If Services disagree about a port, the first variant wins,
@@ -274,7 +277,8 @@ impl PodSettings {
         proxy.meta.contains_key(META_POD_UID).then(|| Self::deserialize(value).ok())?
     }
 
-    /// Returns the ports that the rule `declared-ports` allows besides the default port.
+    /// Returns the ports that the rule `declared-ports` allows besides the default port and the
+    /// ranges.
     pub fn declared_ports(&self) -> BTreeSet<u16> {
         let named = self.service_ports.iter().chain(&self.own_ports);
         named.chain(&self.auxiliary_ports).copied().collect()

@@ -69,5 +69,4 @@ pub struct TokenProxies {
     pub unanswered_servers: Vec<String>,
     /// Whether the token may have valid certificates, in any datacenter.
     pub has_certificates: bool,
-    pub deletion_revokes: bool,
 }

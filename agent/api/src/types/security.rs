@@ -1,4 +1,4 @@
-//! The security profile, its rules, and the report of `lictor doctor -security`.
+//! The security rules, their stored settings, and the report of `lictor doctor -security`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,12 +9,11 @@ use serde::{Deserialize, Serialize};
 
 /// Path of the endpoint that returns a [`SecurityReport`].
 pub const SECURITY_PATH: &str = "/v1/internal/security";
-/// Query parameter that adds the violations without an effect on traffic, and the recent requests.
+/// Query parameter that adds the violations that refuse no call.
 pub const ALL_PARAMETER: &str = "all";
-/// The query for callers that need only the settings. It skips the search and the other servers.
-pub const SETTINGS_QUERY: &[(&str, &str)] = &[("own", ""), ("stale", "")];
 pub const DEFAULT_MESH_GATEWAY: &str = "mesh-gateway";
 
+/// The profile that 0.5.0 stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
@@ -23,20 +22,22 @@ pub enum Profile {
     Strict,
 }
 
-/// The `security` block of the servers.
+/// The stored form of the servers' `security` block.
+///
+/// `profile` and `except` select no rule. They are part of the logs of 0.5.0, and its agents follow
+/// them until their own upgrade.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SecuritySettings {
     pub profile: Profile,
-    /// The names of the lifted rules. A newer server may store names that this version lacks.
     pub except: BTreeSet<String>,
     /// The services besides [`DEFAULT_MESH_GATEWAY`] that may be mesh gateways without `mesh:write`.
     pub mesh_gateways: BTreeSet<String>,
 }
 
 macro_rules! rules {
-    ($($variant:ident = $name:literal, $profile:ident, $fix:literal;)*) => {
-        /// A rule of a profile. `lictor_mesh::security` has most checks.
+    ($($variant:ident = $name:literal, $fix:literal;)*) => {
+        /// A security rule. `lictor_mesh::security` has most checks.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Rule { $($variant),* }
 
@@ -47,11 +48,6 @@ macro_rules! rules {
                 match self { $(Self::$variant => $name),* }
             }
 
-            /// Returns the weakest profile that has the rule.
-            pub fn profile(self) -> Profile {
-                match self { $(Self::$variant => Profile::$profile),* }
-            }
-
             pub fn fix(self) -> &'static str {
                 match self { $(Self::$variant => $fix),* }
             }
@@ -60,69 +56,69 @@ macro_rules! rules {
 }
 
 rules! {
-    GatewayJwt = "gateway-jwt", Consul,
-        "remove that target, or let its owner create an allow intention from the forwarding service";
-    LinkedDestination = "linked-destination", Consul,
-        "keep the stored Destination in the entry, or use a token with 'mesh:write'";
-    NameSpelling = "name-spelling", Consul,
-        "use another name, or a token that may write both spellings";
-    SubsetShare = "subset-share", Consul,
-        "use fewer subsets, or narrower filters";
-    AliasChecks = "alias-checks", Strict,
+    AliasChecks = "alias-checks",
         "register the aliased service first, and use a token with 'service:read' on it";
-    AnonymousCatalog = "anonymous-catalog", Strict,
+    AnonymousCatalog = "anonymous-catalog",
         "give the caller a token with 'node:read' and 'service:read'";
-    AutoEncryptNames = "auto-encrypt-names", Strict,
+    AutoEncryptNames = "auto-encrypt-names",
         "remove the name from auto_encrypt.dns_san, or list its suffix in auto_encrypt.dns_suffixes on the servers";
-    DeclaredPorts = "declared-ports", Strict,
-        "declare the port as a containerPort, or in a Service that selects the pod";
-    DirectAddress = "direct-address", Strict,
+    DeclaredPorts = "declared-ports",
+        "declare the port as a containerPort, in a Service that selects the pod, or in the annotation lictor.dev/inbound-port-ranges";
+    DirectAddress = "direct-address",
         "use another address, or turn off DialedDirectly";
-    EntryShare = "entry-share", Strict,
+    EntryShare = "entry-share",
         "delete unused entries, or use a token with 'mesh:write'";
-    EntrySpelling = "entry-spelling", Strict,
+    EntrySpelling = "entry-spelling",
         "use one spelling everywhere, or a token that may write both";
-    EnvoyBootstrap = "envoy-bootstrap", Strict,
-        "remove the key, or start lictor connect envoy with -allow-bootstrap-overrides";
-    EnvoyToken = "envoy-token", Strict,
-        "restart Envoy once the rule applies, with -admin-bind if a tool needs its admin port";
-    GatewayConditions = "gateway-conditions", Strict,
+    EnvoyBootstrap = "envoy-bootstrap",
+        "remove the key, or set connect.allow_bootstrap_overrides = true on the proxy's agent";
+    EnvoyToken = "envoy-token",
+        "start Envoy with -admin-bind if a tool needs its admin port";
+    GatewayConditions = "gateway-conditions",
         "remove that target, or let its owner create an allow intention from the forwarding service";
-    GlobalSecrets = "global-secrets", Strict,
+    GatewayJwt = "gateway-jwt",
+        "remove that target, or let its owner create an allow intention from the forwarding service";
+    GlobalSecrets = "global-secrets",
         "use a token that has 'acl:write' in the primary datacenter";
-    GossipKeys = "gossip-keys", Strict,
+    GossipKeys = "gossip-keys",
         "use a token with 'keyring:write'";
-    InlineKeys = "inline-keys", Strict,
+    InlineKeys = "inline-keys",
         "use a token with 'mesh:write'";
-    KeyFiles = "key-files", Strict,
+    KeyFiles = "key-files",
         "start the gateway with -key-directory for that file's directory";
-    LoopbackPorts = "loopback-ports", Strict,
+    LinkedDestination = "linked-destination",
+        "keep the stored Destination in the entry, or use a token with 'mesh:write'";
+    LoopbackPorts = "loopback-ports",
         "declare the port as a containerPort, or in the annotation connect-service-port";
-    MeshGateways = "mesh-gateways", Strict,
+    MeshGateways = "mesh-gateways",
         "add the name to security.mesh_gateways on the servers, or give its token 'mesh:write'";
-    OptionalAuthorization = "optional-authorization", Strict,
-        "set Required = true on the extension";
-    PermissiveMode = "permissive-mode", Strict,
+    NameSpelling = "name-spelling",
+        "use another name, or a token that may write both spellings";
+    OptionalAuthorization = "optional-authorization",
+        "confirm this with Required = true, or set Arguments.Config.FailureModeAllow = true to admit requests meanwhile";
+    PermissiveMode = "permissive-mode",
         "remove MutualTLSMode, or set AllowEnablingPermissiveMutualTLS in the mesh entry";
-    PlaintextFallback = "plaintext-fallback", Strict,
+    PlaintextFallback = "plaintext-fallback",
         "create an intention for the call, or make the destination permissive";
-    PlaintextKeys = "plaintext-keys", Strict,
-        "use TLS for this connection and between agents";
-    QuotaShare = "quota-share", Strict,
+    PlaintextKeys = "plaintext-keys",
+        "use TLS for this connection and between agents, or set security.allow_plaintext = true on the servers";
+    QuotaShare = "quota-share",
         "delete unused data, or raise the quota on the servers";
-    RequiredAuthorization = "required-authorization", Strict,
+    RequiredAuthorization = "required-authorization",
         "keep the stored extension in the entry, or use a token that may write the service's intentions";
-    ReservedSuffix = "reserved-suffix", Strict,
+    ReservedSuffix = "reserved-suffix",
         "give the token a service rule with this exact name, or use another name";
-    ServerNames = "server-names", Strict,
+    ServerNames = "server-names",
         "remove the server's name from the Hosts of the ingress gateway";
-    TokenRevocation = "token-revocation", Strict,
+    SubsetShare = "subset-share",
+        "use fewer subsets, or narrower filters";
+    TokenRevocation = "token-revocation",
         "give the proxy a valid token";
-    TrustedProxies = "trusted-proxies", Strict,
+    TrustedProxies = "trusted-proxies",
         "list the load balancers' networks in TrustedProxies";
-    VerifiedFederation = "verified-federation", Strict,
-        "set verify_incoming and verify_server_hostname in tls.internal_rpc on all servers";
-    WildcardLinks = "wildcard-links", Strict,
+    VerifiedFederation = "verified-federation",
+        "set verify_incoming and verify_server_hostname in tls.internal_rpc, or security.allow_plaintext = true, on all servers";
+    WildcardLinks = "wildcard-links",
         "name the service in the terminating-gateway entry, or use another address";
 }
 
@@ -134,24 +130,20 @@ pub struct Violation {
     pub service: String,
     pub problem: String,
     pub fix: String,
-    /// False if only another profile, or one without an exception, would apply the rule.
-    pub is_enforced: bool,
-    /// Whether the rule refuses calls. Other rules refuse writes or certificates.
+    /// Whether calls are certain to be refused. Other violations refuse writes, certificates or
+    /// settings, or depend on a proxy's flags.
     pub affects_traffic: bool,
-    /// For a request, the time since its last occurrence.
-    pub age_seconds: Option<u64>,
 }
 
-/// The profile and the violations in one datacenter.
+/// The exceptions and the violations in one datacenter.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SecurityReport {
     pub settings: SecuritySettings,
+    pub servers_allowing_plaintext: Vec<String>,
     pub violations: Vec<Violation>,
     pub server_problems: Vec<ServerProblem>,
-    /// The period for which all servers have recorded requests.
-    pub observed_seconds: u64,
-    /// The servers whose settings and recent requests are missing.
+    /// The servers whose own findings are missing.
     pub unanswered_servers: Vec<String>,
     pub servers_without_audit_log: Vec<String>,
     /// The IDs of each server's encryption keys. The first one seals.
@@ -160,13 +152,13 @@ pub struct SecurityReport {
     pub is_truncated: bool,
 }
 
-/// A server whose configuration does not fit the profile in effect, or a problem with revocations.
+/// A problem with an agent's security settings, or with revocations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServerProblem {
     pub problem: String,
     pub fix: String,
-    /// Whether a requested rule does not apply.
+    /// Whether a protection does not apply.
     pub weakens_security: bool,
 }
 
@@ -175,6 +167,20 @@ impl Rule {
     pub fn cite(self, problem: &str) -> String {
         format!("{problem} (security rule {}): {}", self.name(), self.fix())
     }
+
+    pub fn violation(self, service: &str, problem: String) -> Violation {
+        Violation {
+            rule: self.name().to_owned(),
+            service: service.to_owned(),
+            problem,
+            fix: self.fix().to_owned(),
+            affects_traffic: false,
+        }
+    }
+
+    pub fn traffic_violation(self, service: &str, problem: String) -> Violation {
+        Violation { affects_traffic: true, ..self.violation(service, problem) }
+    }
 }
 
 impl SecuritySettings {
@@ -182,40 +188,14 @@ impl SecuritySettings {
         *self == Self::default()
     }
 
-    pub fn is_strict(&self) -> bool {
-        self.profile == Profile::Strict
-    }
-
-    pub fn enforces(&self, rule: Rule) -> bool {
-        rule.profile() == Profile::Consul || self.is_strict() && !self.except.contains(rule.name())
+    /// Returns whether the stored profile has `rule`. A client agent of 0.5.0 must keep its rules
+    /// while the servers are upgraded before it.
+    pub fn profile_has(&self, rule: Rule) -> bool {
+        self.profile == Profile::Strict && !self.except.contains(rule.name())
     }
 
     pub fn lists_mesh_gateway(&self, name: &str) -> bool {
         name == DEFAULT_MESH_GATEWAY || self.mesh_gateways.contains(name)
-    }
-
-    pub fn violation(&self, rule: Rule, service: &str, problem: String) -> Violation {
-        Violation {
-            rule: rule.name().to_owned(),
-            service: service.to_owned(),
-            problem,
-            fix: rule.fix().to_owned(),
-            is_enforced: self.enforces(rule),
-            ..Violation::default()
-        }
-    }
-
-    pub fn traffic_violation(&self, rule: Rule, service: &str, problem: String) -> Violation {
-        Violation { affects_traffic: true, ..self.violation(rule, service, problem) }
-    }
-}
-
-impl fmt::Display for Profile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Consul => "consul",
-            Self::Strict => "strict",
-        })
     }
 }
 
@@ -230,11 +210,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn manual_lists_each_rule_with_its_profile() {
+    fn manual_lists_each_rule() {
         let page = std::fs::read_to_string("../../docs/operations/teams.md").unwrap();
         for rule in Rule::ALL {
-            let profile = if rule.profile() == Profile::Strict { "strict" } else { "both" };
-            assert!(page.contains(&format!("| `{}` | {profile} |", rule.name())), "{rule:?}");
+            assert!(page.contains(&format!("| `{}`", rule.name())), "{rule:?}");
         }
     }
 }

@@ -12,6 +12,8 @@
 //! cached. A server keeps the list until a token, policy or role changes. A client agent keeps it
 //! for a TTL ([`servers`]). A server of a secondary datacenter asks the primary for the tokens that
 //! it lacks ([`global_tokens`]). [`tokens`] holds the agent's own tokens.
+//!
+//! INVARIANT: an agent applies the stricter of its own ACL mode and the cluster's ([`Acl::mode`]).
 
 mod global_tokens;
 mod policies;
@@ -27,11 +29,9 @@ use std::{
 use aws_lc_rs::digest;
 use bytes::Bytes;
 use lictor_api::{
+    default_policy::AclMode,
     error::{NO_SERVER_FOR_TOKEN, UNVERIFIED_TOKEN},
-    types::{
-        acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, HIDDEN_SECRET},
-        security,
-    },
+    types::acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, HIDDEN_SECRET},
 };
 use lictor_config::runtime::RuntimeConfig;
 use lictor_core::{
@@ -85,13 +85,12 @@ pub enum AclError {
 /// Resolves the ACL token of a request to the caller's identity and permissions.
 pub struct Acl {
     source: Source,
-    /// Compiles policies into permissions. `None` if ACLs are disabled.
-    compiler: Option<PermissionCompiler>,
+    compiler: PermissionCompiler,
     tokens: Tokens,
     /// The identity and permissions of a request that presents this agent's recovery token.
     recovery: Caller,
     cache: RwLock<TokenCache>,
-    /// Set on a server of a secondary datacenter with ACLs.
+    /// Set on a server of a secondary datacenter.
     global_tokens: Option<Arc<GlobalTokens>>,
 }
 
@@ -106,7 +105,7 @@ pub enum Source {
 /// Compiles a token's permissions using the agent's ACL settings.
 struct PermissionCompiler {
     datacenter: String,
-    fallback: DefaultPolicy,
+    configured_mode: AclMode,
     lists_keys: bool,
     is_kubernetes: bool,
     policies: PolicyCache,
@@ -117,13 +116,15 @@ struct PermissionCompiler {
 struct TokenCache {
     index: u64,
     /// The flag is true if the permissions include [`POD_RULES`].
-    callers: HashMap<(SecretHash, bool), ResolvedToken>,
+    callers: HashMap<(SecretHash, AclMode, bool), ResolvedToken>,
 }
 
 #[derive(Clone)]
 struct ResolvedToken {
     caller: Caller,
     expires: Option<u64>,
+    /// The result of [`permissions_version`].
+    version: u64,
 }
 
 /// The credential that a request presented.
@@ -152,7 +153,8 @@ impl Credential {
 static FULL_PERMISSIONS: LazyLock<Arc<Permissions>> =
     LazyLock::new(|| Arc::new(Permissions::everything()));
 
-/// Permissions of pods that present no token. The rule `anonymous-catalog` limits them to DNS.
+/// Permissions of DNS queries without a token on Kubernetes. The rule `anonymous-catalog` withholds
+/// them from HTTP requests.
 static POD_RULES: LazyLock<Rules> = LazyLock::new(|| Rules {
     named: [Named::Node, Named::Service].map(read_all_rule).into(),
     ..Rules::default()
@@ -216,7 +218,7 @@ impl Acl {
     pub fn new(config: &RuntimeConfig, source: Source) -> Self {
         Self {
             source,
-            compiler: config.acl.enabled.then(|| PermissionCompiler::new(config)),
+            compiler: PermissionCompiler::new(config),
             tokens: Tokens::load(config),
             recovery: recovery_caller(&config.node_name),
             cache: RwLock::default(),
@@ -228,7 +230,7 @@ impl Acl {
     /// [`Self::maintain_global_tokens`].
     #[must_use]
     pub fn with_global_tokens(self, tokens: GlobalTokens) -> Self {
-        Self { global_tokens: self.is_enabled().then(|| Arc::new(tokens)), ..self }
+        Self { global_tokens: Some(Arc::new(tokens)), ..self }
     }
 
     /// Refreshes the tokens from the primary datacenter. Never returns.
@@ -238,7 +240,9 @@ impl Acl {
         let load_dns_token = async {
             let mut changes = self.tokens.changes();
             loop {
-                drop(global.load(&self.dns_token_hash()).await);
+                if self.is_enabled() {
+                    drop(global.load(&self.dns_token_hash()).await);
+                }
                 drop(tokio::time::timeout(DNS_TOKEN_INTERVAL, changes.changed()).await);
             }
         };
@@ -251,7 +255,7 @@ impl Acl {
     /// Fetches a token that this server lacks from the primary datacenter, so that
     /// [`Self::by_hash`] finds it. Waits less than a second, and does nothing in the primary.
     pub async fn load_global_token(&self, hash: &SecretHash) {
-        if let Some(global) = &self.global_tokens {
+        if let Some(global) = self.global_tokens.as_ref().filter(|_| self.is_enabled()) {
             Box::pin(global.load_briefly(*hash)).await;
         }
     }
@@ -266,7 +270,7 @@ impl Acl {
         if stored(state, hash)?.token.local {
             return None;
         }
-        self.compiler.as_ref()?.compile_in(datacenter, state, hash, false).ok()?.caller().ok()
+        self.compiler.compile_in(datacenter, state, hash, self.mode(), false).ok()?.caller().ok()
     }
 
     /// Applies the tokens of a reloaded configuration.
@@ -279,17 +283,42 @@ impl Acl {
         &self.tokens
     }
 
+    /// Returns the ACL mode in effect: the stricter of this agent's and the cluster's.
+    pub fn mode(&self) -> AclMode {
+        match &self.source {
+            Source::State(store) => self.compiler.mode_in(store),
+            Source::Servers(servers) => servers.mode(),
+        }
+    }
+
     /// Returns whether ACLs are enabled.
     pub fn is_enabled(&self) -> bool {
-        self.compiler.is_some()
+        self.mode() != AclMode::Disabled
+    }
+
+    /// Returns whether ACLs deny what no rule allows.
+    pub fn denies_by_default(&self) -> bool {
+        self.mode() == AclMode::Deny
+    }
+
+    /// On a client agent, follows the changes of the cluster's ACL mode and of the cached tokens.
+    /// Never returns.
+    pub async fn follow_servers(&self) {
+        match &self.source {
+            Source::Servers(servers) => servers.follow_changes().await,
+            Source::State(_) => std::future::pending().await,
+        }
+    }
+
+    /// On a server, returns the version of a token's permissions, or `None` if the token is unknown.
+    pub fn version(&self, state: &State, hash: &SecretHash) -> Option<u64> {
+        let global = || self.global_tokens.as_ref()?.cached_version(hash);
+        permissions_version(state, hash).or_else(global)
     }
 
     /// Returns the policy that applies when no rule matches: `allow` or `deny`.
     pub fn default_policy(&self) -> &'static str {
-        match self.compiler {
-            Some(PermissionCompiler { fallback: DefaultPolicy::Deny, .. }) => "deny",
-            _ => "allow",
-        }
+        if self.denies_by_default() { "deny" } else { "allow" }
     }
 
     /// Resolves a token secret to the caller's identity and permissions. If `secret` is `None`, the
@@ -355,10 +384,10 @@ impl Acl {
     /// Returns the identity and permissions that filter DNS results for the token `hash`.
     /// Returns `None` if ACLs are disabled. An invalid token gets no permissions.
     pub fn viewer(&self, hash: &SecretHash) -> Option<Caller> {
-        let compiler = self.compiler.as_ref()?;
+        self.is_enabled().then_some(())?;
         let caller = match &self.source {
             Source::State(store) if *hash == ANONYMOUS => {
-                self.cached_caller(hash, &store.snapshot(), compiler, compiler.is_kubernetes)
+                self.cached_caller(hash, &store.snapshot(), self.compiler.is_kubernetes)
             }
             _ => self.by_hash(hash),
         };
@@ -407,13 +436,13 @@ impl Acl {
 
     /// Resolves a token hash using this server's state, and the loaded tokens of the primary.
     pub fn by_hash(&self, hash: &SecretHash) -> Result<Caller, AclError> {
-        match (&self.compiler, &self.source) {
-            (None, _) => Ok(Caller::new(Principal::Anonymous, FULL_PERMISSIONS.clone())),
+        match &self.source {
+            _ if !self.is_enabled() => {
+                Ok(Caller::new(Principal::Anonymous, FULL_PERMISSIONS.clone()))
+            }
             _ if self.is_recovery(hash) => Ok(self.recovery.clone()),
-            (Some(compiler), Source::State(store)) => {
-                let state = store.snapshot();
-                let has_pod_rules = compiler.has_pod_rules(&state, hash);
-                self.cached_caller(hash, &state, compiler, has_pod_rules).or_else(|error| {
+            Source::State(store) => {
+                self.cached_caller(hash, &store.snapshot(), false).or_else(|error| {
                     let Some(global) = &self.global_tokens else { return Err(error) };
                     match error {
                         // The primary bootstraps the ACL system, so that is no cause here.
@@ -426,7 +455,7 @@ impl Acl {
                     }
                 })
             }
-            (Some(_), Source::Servers(_)) => Err(AclError::NoServers),
+            Source::Servers(_) => Err(AclError::NoServers),
         }
     }
 
@@ -474,10 +503,10 @@ impl Acl {
         &self,
         hash: &SecretHash,
         state: &State,
-        compiler: &PermissionCompiler,
         has_pod_rules: bool,
     ) -> Result<Caller, AclError> {
-        let key = (*hash, has_pod_rules);
+        let (compiler, mode) = (&self.compiler, self.mode());
+        let key = (*hash, mode, has_pod_rules);
         // Key the cache by the index of the last ACL change notification. The index stored in the
         // ACL tables is unsuitable, because a snapshot restore can lower it or leave it unchanged.
         let index = state.topic_index(&Topic::Acl);
@@ -489,7 +518,7 @@ impl Acl {
             Some(known) => known,
             None => {
                 let known =
-                    compiler.compile_in(&compiler.datacenter, state, hash, has_pod_rules)?;
+                    compiler.compile_in(&compiler.datacenter, state, hash, mode, has_pod_rules)?;
                 let mut cache = self.cache.write();
                 // Clear the cache if this state is newer than the cached results. If this state is
                 // older, do not cache its result.
@@ -510,26 +539,29 @@ impl PermissionCompiler {
     fn new(config: &RuntimeConfig) -> Self {
         Self {
             datacenter: config.datacenter.clone(),
-            fallback: if config.acl.default_allow {
-                DefaultPolicy::Allow
-            } else {
-                DefaultPolicy::Deny
-            },
+            configured_mode: config.acl.mode(),
             lists_keys: config.acl.lists_keys,
             is_kubernetes: config.kubernetes.is_some(),
             policies: PolicyCache::default(),
         }
     }
 
-    /// Compiles a token's permissions from `state`.
-    fn compile(&self, state: &State, hash: &SecretHash) -> Result<ResolvedToken, AclError> {
-        self.compile_in(&self.datacenter, state, hash, self.has_pod_rules(state, hash))
+    /// Returns the ACL mode of a server.
+    fn mode_in(&self, store: &Store) -> AclMode {
+        match self.configured_mode {
+            AclMode::Deny => AclMode::Deny,
+            weaker => weaker.max(store.read(|state| state.cluster.acl_mode())),
+        }
     }
 
-    fn has_pod_rules(&self, state: &State, hash: &SecretHash) -> bool {
-        self.is_kubernetes
-            && *hash == ANONYMOUS
-            && !state.cluster.security.enforces(security::Rule::AnonymousCatalog)
+    /// Compiles a token's permissions from `state`.
+    fn compile(
+        &self,
+        state: &State,
+        hash: &SecretHash,
+        mode: AclMode,
+    ) -> Result<ResolvedToken, AclError> {
+        self.compile_in(&self.datacenter, state, hash, mode, false)
     }
 
     fn compile_in(
@@ -537,6 +569,7 @@ impl PermissionCompiler {
         datacenter: &str,
         state: &State,
         hash: &SecretHash,
+        mode: AclMode,
         has_pod_rules: bool,
     ) -> Result<ResolvedToken, AclError> {
         let stored = stored(state, hash).ok_or_else(|| {
@@ -548,8 +581,10 @@ impl PermissionCompiler {
         let (acl, token) = (&state.acl, &stored.token);
         let built_in = has_pod_rules.then_some(&*POD_RULES);
         let compile = |text: &str| self.policies.compile(text);
+        let fallback =
+            if mode == AclMode::Deny { DefaultPolicy::Deny } else { DefaultPolicy::Allow };
         let permissions =
-            resolve::permissions(acl, token, datacenter, self.fallback, built_in, &compile)?;
+            resolve::permissions(acl, token, datacenter, fallback, built_in, &compile)?;
         let permissions = permissions.with_key_list_policy(self.lists_keys);
         let who = match *hash {
             ANONYMOUS => Principal::Anonymous,
@@ -558,6 +593,7 @@ impl PermissionCompiler {
         Ok(ResolvedToken {
             caller: Caller::new(who, Arc::new(permissions)),
             expires: stored.expires,
+            version: acl.permissions_version(token),
         })
     }
 }
@@ -569,6 +605,11 @@ impl ResolvedToken {
         }
         Ok(self.caller)
     }
+}
+
+/// Returns the version of a stored token's permissions.
+fn permissions_version(state: &State, hash: &SecretHash) -> Option<u64> {
+    Some(state.acl.permissions_version(&stored(state, hash)?.token))
 }
 
 /// Returns the token with this hash, or the anonymous token for [`ANONYMOUS`].

@@ -7,9 +7,15 @@
 //! executed. A read is also retried if the connection breaks. A write that may have been executed
 //! is never retried.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use lictor_api::server::{
@@ -88,7 +94,8 @@ pub struct Forwarder {
     node_name: String,
     hold_timeout: Duration,
     rate: Bucket,
-    client_rules: ArcSwap<Vec<String>>,
+    /// The setting `security.allow_plaintext`.
+    allows_plaintext: AtomicBool,
 }
 
 impl Forwarder {
@@ -110,7 +117,7 @@ impl Forwarder {
             node_name,
             hold_timeout,
             rate,
-            client_rules: ArcSwap::default(),
+            allows_plaintext: AtomicBool::new(false),
         }
     }
 
@@ -236,14 +243,16 @@ impl Forwarder {
         };
         let response =
             self.call(&self.connections, datacenter, RESOLVE_TIMEOUT, true, call).await?;
-        self.client_rules.store(response.client_rules.into());
         Ok(response.state)
     }
 
-    /// Returns whether the servers enforce a rule for client agents. The list arrives with
-    /// each token, so it is known for all cached tokens during an outage.
-    pub fn enforces(&self, rule: &str) -> bool {
-        self.client_rules.load().iter().any(|it| it == rule)
+    /// Applies `security.allow_plaintext` to the exchanges with other datacenters.
+    pub fn allow_plaintext(&self, is_allowed: bool) {
+        self.allows_plaintext.store(is_allowed, Ordering::Relaxed);
+    }
+
+    pub(crate) fn allows_plaintext(&self) -> bool {
+        self.allows_plaintext.load(Ordering::Relaxed)
     }
 
     /// Connects to any server in `datacenter`. Returns the server's address and the connection.

@@ -15,7 +15,7 @@ use lictor_api::{
     },
     types::{
         replication::{DETACH_COMMAND, FOLLOW_COMMAND},
-        security::{Rule, SecuritySettings},
+        security::Rule,
     },
 };
 use lictor_config::RuntimeConfig;
@@ -150,12 +150,10 @@ impl Primary {
         PrimaryError { datacenter: self.datacenter.clone(), problem }
     }
 
-    /// Returns whether the profile forbids the connection to any server of the primary.
-    pub fn is_refused(&self, settings: &SecuritySettings) -> bool {
+    /// Returns whether a security rule forbids the connection to any server of the primary.
+    pub fn is_refused(&self, cluster: &lictor_core::state::Cluster) -> bool {
         let servers = self.forwarder.servers().to_try(&self.datacenter);
-        servers
-            .iter()
-            .any(|it| federation::refusal(&self.forwarder, settings, it.address).is_some())
+        servers.iter().any(|it| federation::refusal(&self.forwarder, cluster, it.address).is_some())
     }
 
     /// Connects to the cluster that this datacenter replicates.
@@ -200,9 +198,9 @@ impl Primary {
             let servers = self.forwarder.servers().to_try(&self.datacenter);
             let mut reason = "the WAN pool has no live server of it".to_owned();
             let (mut rejected, mut older) = (None, None);
-            let settings = self.store.snapshot().cluster.security.clone();
+            let cluster = self.store.snapshot().cluster.clone();
             for server in &servers {
-                if let Some(it) = federation::refusal(&self.forwarder, &settings, server.address) {
+                if let Some(it) = federation::refusal(&self.forwarder, &cluster, server.address) {
                     rejected = Some(PrimaryProblem::Unverified(it.problem));
                     continue;
                 }

@@ -67,7 +67,7 @@ pub struct Caller {
     pub address: SocketAddr,
     /// The role from the agent's certificate. Without TLS, any agent may act as a server.
     pub role: Role,
-    /// Whether the connection lacks TLS and does not come from a loopback address.
+    /// Whether the connection lacks TLS and comes from another machine.
     pub is_plaintext: bool,
 }
 
@@ -248,7 +248,11 @@ impl Server {
         let own_end = self.tls.own_expiry();
         match self.acceptor(&stream).await {
             Err(error) => tracing::debug!(%address, %error, "connection ended early"),
-            Ok(None) => self.spawn(stream, Caller::without_tls(address), None, slot),
+            Ok(None) => {
+                let is_plaintext = !lictor_runtime::accept::is_from_this_machine(&stream);
+                let caller = Caller { is_plaintext, ..Caller::without_tls(address) };
+                self.spawn(stream, caller, None, slot);
+            }
             Ok(Some(config)) => {
                 let accepted = tokio_rustls::TlsAcceptor::from(config).accept(stream);
                 match timeout(self.bounds.handshake, accepted).await {

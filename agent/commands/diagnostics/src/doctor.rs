@@ -74,7 +74,7 @@ pub(crate) struct DoctorCommand {
     /// Output format: pretty or json
     #[arg(long, default_value = "pretty", value_parser = ["pretty", "json"])]
     format: String,
-    /// List only violations of the strict security profile, and open application ports
+    /// List only what the security rules refuse, their exceptions, and open application ports
     #[arg(long)]
     security: bool,
     #[command(flatten)]

@@ -1,11 +1,6 @@
 //! Handles the address lookups of pods, so that no sidecar needs the whole catalog.
 
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use lictor_api::{
@@ -14,12 +9,8 @@ use lictor_api::{
         MAX_LOOKUPS,
         v1::{AddressLookup, AddressName},
     },
-    types::security::Rule,
 };
-use lictor_mesh::{
-    plaintext::{AddressIndex, workload_name},
-    security::protected_addresses,
-};
+use lictor_mesh::plaintext::{AddressIndex, workload_name};
 use lictor_node::Agent;
 use lictor_runtime::pool;
 use tokio::{
@@ -38,24 +29,15 @@ pub(super) struct AddressNames(Mutex<Option<CachedIndex>>);
 struct CachedIndex {
     cluster: String,
     state_index: u64,
-    addresses: Arc<Addresses>,
+    addresses: Arc<AddressIndex>,
     next_build: Instant,
 }
 
-struct Addresses {
-    names: AddressIndex,
-    /// The addresses of the rule `plaintext-fallback`, whatever the profile.
-    protected: BTreeSet<SocketAddr>,
-}
-
 impl AddressNames {
-    /// `service` is the caller's. A sidecar looks up each address that it has dialed without a route,
-    /// so this also records the violations of the rule `plaintext-fallback`.
     pub(super) async fn find(
         &self,
         agent: &Agent,
         cluster: &str,
-        service: &str,
         lookups: &[AddressLookup],
     ) -> Vec<AddressName> {
         let (index, state) = (self.current_index(agent, cluster).await, agent.store.snapshot());
@@ -64,24 +46,17 @@ impl AddressNames {
             names.push(async move {
                 let (address, port) = (lookup.ip.parse().ok()?, lookup.port.try_into().ok()?);
                 if port == 0 {
-                    let name = name_caller(agent, &index.names, address).await?;
+                    let name = name_caller(agent, index, address).await?;
                     return Some(AddressName { name, requires_mtls: false });
                 }
-                let found = index.names.destination(state, address, port)?;
-                if index.protected.contains(&SocketAddr::new(address, port)) {
-                    let (name, security) = (&found.name, &state.cluster.security);
-                    let problem = format!("{service:?} called {name:?} without a route for mTLS");
-                    let violation = security.violation(Rule::PlaintextFallback, name, problem);
-                    agent.violations.observe(service, violation);
-                }
-                Some(found)
+                index.destination(state, address, port)
             });
         }
         join_all(names).await.into_iter().map(Option::unwrap_or_default).collect()
     }
 
     /// An older index would show a new pod as a caller without a sidecar.
-    async fn current_index(&self, agent: &Agent, cluster: &str) -> Arc<Addresses> {
+    async fn current_index(&self, agent: &Agent, cluster: &str) -> Arc<AddressIndex> {
         let wanted = agent.store.snapshot().index;
         let mut cached = self.0.lock().await;
         if let Some(cached) = &*cached {
@@ -91,11 +66,7 @@ impl AddressNames {
             sleep_until(cached.next_build).await;
         }
         let (state, started) = (agent.store.snapshot(), Instant::now());
-        let build = || Addresses {
-            names: AddressIndex::new(&state, cluster),
-            protected: protected_addresses::find(&state).remove(cluster).unwrap_or_default(),
-        };
-        let addresses = Arc::new(pool::run(build).await);
+        let addresses = Arc::new(pool::run(|| AddressIndex::new(&state, cluster)).await);
         *cached = Some(CachedIndex {
             cluster: cluster.to_owned(),
             state_index: state.index,

@@ -28,14 +28,11 @@ use lictor_api::{
         PROTOCOL_VERSION,
         v1::{self, auto_encrypt_client::AutoEncryptClient, auto_encrypt_server},
     },
-    types::{
-        acl::ANONYMOUS_SECRET,
-        security::{Rule, SecuritySettings, Violation},
-    },
+    types::{acl::ANONYMOUS_SECRET, security::Rule},
 };
 use lictor_cluster::acl::{Acl, AclError};
 use lictor_core::acl::{self, Access};
-use lictor_node::Agent;
+use lictor_node::{Agent, violations};
 use lictor_server::ca::CaError;
 use lictor_transport::{
     connections::{ConnectError, Connections},
@@ -96,12 +93,11 @@ impl AutoEncrypt {
                     config.datacenter, request.datacenter
                 )));
             }
-            // A starting server has not applied the stored profile yet, so wait for its state.
+            // A starting server does not know the cluster's ACL mode yet, so wait for its state.
             authority.current_ca().await.map_err(|error| ca_error_status(&error))?;
-            let settings = self.agent.store.snapshot().cluster.security.clone();
-            let violation = check_suffixes(&request, &config.auto_encrypt.dns_suffixes, &settings);
-            let allowed = self.agent.violations.enforce(&caller, Vec::from_iter(violation));
-            allowed.map_err(|error| Status::permission_denied(error.to_string()))?;
+            if self.agent.acl.denies_by_default() {
+                retain_allowed_domains(&mut request, &config.auto_encrypt.dns_suffixes);
+            }
             let max_lifetime = self.agent.extend_node_token(&caller, &request.node).await;
             let signed = authority.sign_agent(&request, max_lifetime).await;
             let signed = signed.map_err(|error| ca_error_status(&error))?;
@@ -159,22 +155,22 @@ async fn authorize(
     Ok(caller)
 }
 
-/// Reports the first DNS name outside `suffixes`. A single label needs no suffix, because
-/// [`retain_own_names`] keeps only `localhost` and the node's name.
-fn check_suffixes(
-    request: &SignRequest,
-    suffixes: &[String],
-    settings: &SecuritySettings,
-) -> Option<Violation> {
+/// Removes the DNS names outside `suffixes`. Refusing the request would keep the agent from starting.
+/// A single label needs no suffix, because [`retain_own_names`] keeps only `localhost` and the
+/// node's name.
+fn retain_allowed_domains(request: &mut SignRequest, suffixes: &[String]) {
     let is_allowed = |name: &str| {
         let name = name.trim_end_matches('.').to_ascii_lowercase();
-        let mut prefixes = suffixes.iter().filter_map(|it| name.strip_suffix(it.as_str()));
-        !name.contains('.') || prefixes.any(|it| it.ends_with('.'))
+        let mut prefixes = suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix.as_str()));
+        !name.contains('.') || prefixes.any(|prefix| prefix.ends_with('.'))
     };
-    let name = request.dns_san.iter().find(|name| !is_allowed(name))?;
-    let [node, name] = [&request.node, name].map(|it| prefix(it, MAX_DNS_NAME_BYTES));
-    let problem = format!("the node {node:?} requests a certificate for {name:?}");
-    Some(settings.violation(Rule::AutoEncryptNames, "", problem))
+    for name in request.dns_san.extract_if(.., |name| !is_allowed(name)) {
+        let [node, name] = [&request.node, &name].map(|text| prefix(text, MAX_DNS_NAME_BYTES));
+        let problem = format!("the certificate of the node {node:?} omits the name {name:?}");
+        let violation = Rule::AutoEncryptNames.violation("", problem);
+        violations::count(&violation);
+        tracing::warn!("{violation}");
+    }
 }
 
 /// Removes the subject alternative names that do not belong to the requesting node.

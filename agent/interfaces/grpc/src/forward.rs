@@ -13,6 +13,8 @@
 //! returned only for requests that certainly had no effect. For example, a server that is leaving
 //! the cluster returns it for new requests and for reads in progress.
 
+mod acl_changes;
+
 use std::{io, time::Duration};
 
 use bytes::{Bytes, BytesMut};
@@ -169,18 +171,23 @@ impl Forward {
         })
     }
 
+    fn require_own_datacenter<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let datacenter = &self.api.agent.config.load().datacenter;
+        match &Caller::of(request)?.role {
+            Role::Server { datacenter: of } if of != datacenter => Err(Status::permission_denied(
+                "tokens are resolved only for agents in this datacenter",
+            )),
+            _ => Ok(()),
+        }
+    }
+
     fn handle_resolve_token(
         &self,
         request: Request<v1::ResolveTokenRequest>,
     ) -> ResponseFuture<'_, v1::ResolveTokenResponse> {
         Box::pin(async move {
             metrics::RPC_REQUEST.increment();
-            let datacenter = &self.api.agent.config.load().datacenter;
-            if matches!(&Caller::of(&request)?.role, Role::Server { datacenter: of } if of != datacenter)
-            {
-                let message = "tokens are resolved only for agents in this datacenter";
-                return Err(Status::permission_denied(message));
-            }
+            self.require_own_datacenter(&request)?;
             let hash = secret_hash(&request.into_inner().secret_hash)?;
             let server = self.api.agent.server().ok_or_else(|| Status::unavailable("no server"))?;
             // Confirm that this server's state is current. Otherwise a server that is cut off from the
@@ -199,7 +206,7 @@ impl Forward {
                 state: snapshot.map(Into::into).or(global),
                 client_rules: [Rule::AliasChecks, Rule::EnvoyBootstrap, Rule::EnvoyToken]
                     .into_iter()
-                    .filter(|it| state.cluster.security.enforces(*it))
+                    .filter(|it| state.cluster.security.profile_has(*it))
                     .map(|it| it.name().to_owned())
                     .collect(),
             }))
@@ -236,6 +243,16 @@ impl forward_server::Forward for Forward {
         request: Request<v1::ResolveTokenRequest>,
     ) -> ResponseFuture<'b, v1::ResolveTokenResponse> {
         self.handle_resolve_token(request)
+    }
+
+    fn await_acl_change<'a: 'b, 'b>(
+        &'a self,
+        request: Request<v1::AclChangeRequest>,
+    ) -> ResponseFuture<'b, v1::AclChangeResponse> {
+        Box::pin(async move {
+            self.require_own_datacenter(&request)?;
+            acl_changes::wait(&self.api.agent, request.into_inner()).await.map(Response::new)
+        })
     }
 }
 

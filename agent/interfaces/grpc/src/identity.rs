@@ -224,7 +224,7 @@ pub(super) fn authorize(
     Ok(Some(caller))
 }
 
-/// Like [`authorize`], and also applies the security profile. A stream needs only [`authorize`], so
+/// Like [`authorize`], and also applies the security rules. A stream needs only [`authorize`], so
 /// that a proxy with a valid certificate still gets new intentions.
 pub(super) fn authorize_certificate(
     agent: &Agent,
@@ -233,9 +233,7 @@ pub(super) fn authorize_certificate(
 ) -> Result<(), Status> {
     let Some(caller) = authorize(agent, requester, service)? else { return Ok(()) };
     let violations = check_certificate(&agent.store.snapshot(), &caller, service);
-    agent
-        .violations
-        .enforce(&caller, violations)
+    lictor_node::violations::refuse(violations)
         .map_err(|it| Status::permission_denied(it.to_string()))
 }
 

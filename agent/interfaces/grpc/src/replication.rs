@@ -21,7 +21,7 @@ use lictor_core::{
     state::{ConfigEntries, State, Topic, WatchSet, acl::SecretHash, view::View},
 };
 use lictor_mesh::rebuild::Awaited;
-use lictor_node::Agent;
+use lictor_node::{Agent, violations};
 use lictor_runtime::{
     accept::{ConnectionLimiter, Slot},
     pool,
@@ -59,8 +59,8 @@ impl Replication {
         Self { agent, server, streams: ConnectionLimiter::with_connection_limits(MAX_STREAMS, 0) }
     }
 
-    /// Checks the profile before each message, so that a switch to strict also ends open streams.
-    fn recheck_profile<'a, T: Send + 'static>(
+    /// Checks `verified-federation` before each message, so that changed settings end open streams.
+    fn recheck_federation<'a, T: Send + 'static>(
         &self,
         peer: Result<SocketAddr, Status>,
         opened: ResponseFuture<'a, ResponseStream<T>>,
@@ -69,7 +69,7 @@ impl Replication {
         Box::pin(async move {
             let peer = peer?;
             let messages = opened.await?.into_inner();
-            let checked = messages.map(move |message| check_profile(&agent, peer).and(message));
+            let checked = messages.map(move |message| check_federation(&agent, peer).and(message));
             Ok(Response::new(checked.boxed()))
         })
     }
@@ -188,14 +188,14 @@ impl replication_server::Replication for Replication {
         &'a self,
         request: Request<v1::FollowRequest>,
     ) -> ResponseFuture<'b, Self::FollowStream> {
-        self.recheck_profile(peer(&request), self.handle_follow(request))
+        self.recheck_federation(peer(&request), self.handle_follow(request))
     }
 
     fn follow_acls<'a: 'b, 'b>(
         &'a self,
         request: Request<v1::FollowAclsRequest>,
     ) -> ResponseFuture<'b, Self::FollowAclsStream> {
-        self.recheck_profile(peer(&request), self.handle_follow_acls(request))
+        self.recheck_federation(peer(&request), self.handle_follow_acls(request))
     }
 
     fn resolve_global_token<'a: 'b, 'b>(
@@ -223,7 +223,7 @@ impl replication_server::Replication for Replication {
         &'a self,
         request: Request<v1::HoldersRequest>,
     ) -> ResponseFuture<'b, Self::FollowHoldersStream> {
-        self.recheck_profile(peer(&request), self.handle_follow_holders(request))
+        self.recheck_federation(peer(&request), self.handle_follow_holders(request))
     }
 
     fn share_holders<'a: 'b, 'b>(
@@ -237,7 +237,7 @@ impl replication_server::Replication for Replication {
         &'a self,
         request: Request<v1::EndpointsRequest>,
     ) -> ResponseFuture<'b, Self::WatchEndpointsStream> {
-        self.recheck_profile(peer(&request), self.handle_watch_endpoints(request))
+        self.recheck_federation(peer(&request), self.handle_watch_endpoints(request))
     }
 }
 
@@ -246,17 +246,19 @@ fn peer<T>(request: &Request<T>) -> Result<SocketAddr, Status> {
 }
 
 /// Avoids PERMISSION_DENIED, which a secondary reports as a problem of its replication token.
-fn check_profile(agent: &Agent, peer: SocketAddr) -> Result<(), Status> {
+fn check_federation(agent: &Agent, peer: SocketAddr) -> Result<(), Status> {
     let state = agent.store.snapshot();
-    let refusal = federation::refusal(&agent.forwarder, &state.cluster.security, peer);
+    let refusal = federation::refusal(&agent.forwarder, &state.cluster, peer);
     refusal.map_or(Ok(()), |it| Err(Status::failed_precondition(it.to_string())))
 }
 
-/// Checks that the caller is a server of any datacenter, and that the profile permits the exchange.
+/// Checks that the caller is a server of any datacenter, and that this server verifies it.
 fn require_server<'a, T>(agent: &Agent, request: &'a Request<T>) -> Result<&'a Caller, Status> {
     let caller = Caller::of(request)?;
     match caller.role {
-        Role::Open | Role::Server { .. } => check_profile(agent, caller.address).map(|()| caller),
+        Role::Open | Role::Server { .. } => {
+            check_federation(agent, caller.address).map(|()| caller)
+        }
         Role::Client | Role::Unauthenticated => {
             Err(Status::permission_denied("a server certificate is required"))
         }
@@ -288,8 +290,7 @@ fn authorize(agent: &Agent, state: &State, token: &SecretHash) -> Result<(), Sta
     // This applies even without an inline certificate, so that the first one cannot stop replication.
     if !caller.may(&Access::Acl { write: true }) && !caller.may(&Access::Mesh { write: true }) {
         let problem = "the replication token is read-only, but config entries can hold keys";
-        let violation = state.cluster.security.violation(Rule::InlineKeys, "", problem.to_owned());
-        let result = agent.violations.enforce(&caller, vec![violation]);
+        let result = violations::refuse([Rule::InlineKeys.violation("", problem.to_owned())]);
         result.map_err(|it| Status::permission_denied(it.to_string()))?;
     }
     require_primary(agent, state)
@@ -337,7 +338,8 @@ impl EntryStream {
             )));
         }
         let sent = self.sent.as_ref().map(|(_, entries)| entries);
-        let message = pool::run_if(sent.is_none(), || wire::encode(&state, sent)).await;
+        let mut message = pool::run_if(sent.is_none(), || wire::encode(&state, sent)).await;
+        message.acl_mode = self.agent.acl.mode().as_str().to_owned();
         self.sent = Some((message.entries_index, state.config_entries.clone()));
         self.heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
         Ok(message)

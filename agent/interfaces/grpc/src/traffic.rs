@@ -7,7 +7,7 @@
 //! INVARIANT: a series with a linked service reaches the leader only if its sender is a terminating
 //! gateway that may act for that service.
 
-use std::{mem, sync::Arc};
+use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
@@ -15,10 +15,10 @@ use lictor_api::{
     mesh::v1::watch_request::Subject,
     spiffe::is_service_name,
     traffic::{
-        MAX_SERIES_PER_REPORT, MAX_UNDECLARED_PORTS,
+        MAX_SERIES_PER_REPORT,
         v1::{Instruction, Reporter, TrafficReport, traffic_server},
     },
-    types::{catalog::ServiceKind, security::Rule},
+    types::catalog::ServiceKind,
 };
 use lictor_core::{
     acl::Access,
@@ -146,17 +146,12 @@ impl ReportStream {
         if !report.lookups.is_empty() {
             let unsupported = || Status::unavailable("this stream supports no address lookups");
             let cluster = cluster.ok_or_else(unsupported)?;
-            let names = self.names.find(&self.agent, cluster, &reporter.service, &report.lookups);
+            let names = self.names.find(&self.agent, cluster, &report.lookups);
             return Ok(Some(Instruction {
                 names: Box::pin(names).await,
                 ..Instruction::default()
             }));
         }
-        record_undeclared_ports(
-            &self.agent,
-            &self.target,
-            &mem::take(&mut report.undeclared_ports),
-        );
         report.series.retain(|series| supports_lookups || !series.is_plaintext);
         let (acknowledged, round) = (report.sequence, report.round);
         // Boxed, so that the future of an idle stream stays small.
@@ -208,58 +203,10 @@ impl ReportStream {
     }
 }
 
-fn record_undeclared_ports(agent: &Agent, target: &Target, ports: &[u32]) {
-    if ports.is_empty() || !matches!(target, Target::Pod { .. }) {
-        return;
-    }
-    let (state, subject) = (agent.store.snapshot(), target.subject());
-    let service = subject.service();
-    for port in ports.iter().take(MAX_UNDECLARED_PORTS) {
-        let problem = format!("a mesh call used the undeclared port {port} of {service:?}");
-        let violation = state.cluster.security.violation(Rule::DeclaredPorts, service, problem);
-        agent.violations.observe(service, violation);
-    }
-}
-
 /// Only pods may look up addresses, because no ACL token filters their view of the catalog. An older
 /// leader would count plaintext calls as calls with mTLS.
 fn cluster_for_lookups<'a>(agent: &Agent, target: &'a Target) -> Option<&'a String> {
     let Target::Pod { registration, .. } = target else { return None };
     let is_supported = agent.store.snapshot().cluster.feature_level >= PLAINTEXT_CALLS_LEVEL;
     registration.meta.get(META_K8S_CLUSTER).filter(|_| is_supported)
-}
-
-#[cfg(test)]
-mod tests {
-    use lictor_api::traffic::v1::AddressLookup;
-
-    use super::*;
-    use crate::tests::{TestAgent, claim_web, pod, register_east_pod, register_pod};
-
-    #[tokio::test]
-    async fn calls_that_strict_would_refuse_are_recorded() {
-        let test = TestAgent::start().await;
-        let agent = test.running.agent();
-        claim_web(agent, "shop").await;
-        register_pod(agent).await;
-        register_east_pod(agent, "db", 5432).await;
-        let requested = Some(Subject::Service("web".to_owned()));
-        let target = subject::find(agent, &pod(), requested, "").await.unwrap();
-        record_undeclared_ports(agent, &Target::Service("web".to_owned()), &[1]);
-        for _ in 0..2 {
-            record_undeclared_ports(agent, &target, &[6060, 6061]);
-        }
-        let lookups = [("10.1.0.9", 5432), ("10.1.0.9", 20200), ("192.0.2.1", 5432)]
-            .map(|(ip, port)| AddressLookup { ip: ip.to_owned(), port });
-        AddressNames::default().find(agent, "east", "web", &lookups).await;
-        let found = agent.violations.recent(false);
-        let found = Vec::from_iter(found.iter().map(|it| format!("{}: {}", it.rule, it.problem)));
-        let expected = [
-            r#"declared-ports: a mesh call used the undeclared port 6060 of "web""#,
-            r#"declared-ports: a mesh call used the undeclared port 6061 of "web""#,
-            r#"plaintext-fallback: "web" called "db" without a route for mTLS"#,
-        ];
-        assert_eq!(found, expected);
-        test.stop().await;
-    }
 }

@@ -78,6 +78,8 @@ pub(super) struct Watch {
     upstream_inputs: Subscription,
     /// The result of [`is_plaintext`] for the stream's call.
     pub(super) is_plaintext: bool,
+    /// The result of [`Agent::allows_plaintext_keys`] at the last compilation.
+    allowed_plaintext_keys: bool,
     has_logged_omitted_rules: bool,
     not_before: Instant,
     _slot: Slot,
@@ -187,6 +189,7 @@ impl Watch {
             config_inputs: Subscription::new(agent.store.clone()),
             upstream_inputs: Subscription::new(agent.store.clone()),
             is_plaintext: true,
+            allowed_plaintext_keys: agent.allows_plaintext_keys(),
             has_logged_omitted_rules: false,
             not_before: Instant::now(),
             _slot: slot,
@@ -227,19 +230,14 @@ impl Watch {
     /// Checks that the stream can carry a private key. Otherwise only the key is withheld, because the
     /// proxy must still get new intentions and revocations.
     pub(super) fn check_connection(&self) -> Result<(), String> {
-        if !self.is_plaintext {
+        if !self.is_plaintext || self.agent.allows_plaintext_keys() {
             return Ok(());
         }
-        let (state, subject) = (self.agent.store.snapshot(), self.target.subject());
+        let subject = self.target.subject();
         let service = subject.service();
         let problem = format!("a private key of {service:?} would cross the network in plaintext");
-        let violation = state.cluster.security.violation(Rule::PlaintextKeys, service, problem);
-        let caller = match &self.requester {
-            Requester::Other(_, caller) => caller.clone(),
-            // The caller only labels the record.
-            Requester::Pod { .. } => acl::local(),
-        };
-        let result = self.agent.violations.enforce(&caller, vec![violation]);
+        let result =
+            lictor_node::violations::refuse([Rule::PlaintextKeys.violation(service, problem)]);
         result.map_err(|refusal| refusal.to_string())
     }
 
@@ -267,7 +265,10 @@ impl Watch {
                 () = self.upstream_inputs.changed() => {}
                 () = self.gateway_problem.report(&self.server, &self.target) => {}
                 // No other reloadable setting affects sidecars.
-                _ = reloaded.wait_for(|_| self.agent.default_policy() != self.server_policy) => {}
+                _ = reloaded.wait_for(|_| {
+                    self.agent.default_policy() != self.server_policy
+                        || self.agent.allows_plaintext_keys() != self.allowed_plaintext_keys
+                }) => {}
                 () = self.server.wait_for_leader_loss() => {
                     return Err(Status::unavailable("this server has lost contact with the leader"));
                 }
@@ -283,6 +284,14 @@ impl Watch {
                 return Ok(changes);
             }
         }
+    }
+
+    /// Records the reloadable settings that affect a proxy. Returns whether they have changed.
+    fn take_settings(&mut self, state: &State) -> bool {
+        let before = (self.server_policy, self.allowed_plaintext_keys);
+        self.server_policy = default_policy(&self.agent.config.load(), state);
+        self.allowed_plaintext_keys = self.agent.allows_plaintext_keys();
+        before != (self.server_policy, self.allowed_plaintext_keys)
     }
 
     fn is_mesh_gateway(&self) -> bool {
@@ -304,13 +313,11 @@ impl Watch {
     /// The error of [`Target::follow`]. PERMISSION_DENIED if the requester may no longer act for
     /// the service.
     fn compile_changes(&mut self) -> Result<Option<Compiled>, Status> {
-        let (agent, settings) = (&*self.agent, self.agent.config.load());
         let has_new_inputs = self.config_inputs.take_change();
         self.upstream_inputs.take_change();
-        let (state, remote) = (&agent.store.snapshot(), self.remote_services.snapshot());
-        let earlier_policy =
-            std::mem::replace(&mut self.server_policy, default_policy(&settings, state));
-        let is_config_outdated = has_new_inputs || earlier_policy != self.server_policy;
+        let (state, remote) = (&self.agent.store.snapshot(), self.remote_services.snapshot());
+        let is_config_outdated = self.take_settings(state) || has_new_inputs;
+        let (agent, settings) = (&*self.agent, self.agent.config.load());
         let (mut config_topics, mut upstream_topics) = <(WatchSet, WatchSet)>::default();
         let intentions = agent.require_intentions(state);
         intentions.map_err(|missing| Status::unavailable(missing.to_string()))?;
@@ -335,7 +342,7 @@ impl Watch {
         };
         let options = CompileOptions {
             datacenter: &settings.datacenter,
-            default_allow: settings.connect.default_allow,
+            default_allow: self.server_policy.allows(),
             is_restricted_by_agent: self
                 .client_policy
                 .is_some_and(|it| it.restricts(self.server_policy)),

@@ -9,7 +9,6 @@ use lictor_api::{
     holder::{self, WITHDRAWN_AND_REVOKED, WITHDRAWN_KEY},
     mesh::v1::{ReportedProblem, SidecarStatus, reported_problem, watch_request::Subject},
     server::{PROTOCOL_VERSION, v1::StoreSidecarReportRequest},
-    types::security::Rule,
 };
 use lictor_cluster::acl::Credential;
 use lictor_core::state::acl::SecretHash;
@@ -46,7 +45,6 @@ pub(super) async fn classify(agent: &Agent, hash: SecretHash, refusal: Status) -
         Some(token) if state.holders.is_revoked(token.holder_id()) => refusal,
         Some(token)
             if refusal.code() == Code::PermissionDenied
-                && state.cluster.security.enforces(Rule::TokenRevocation)
                 && is_confirmed(&state, token)
                 && reaches_primary(agent).await =>
         {

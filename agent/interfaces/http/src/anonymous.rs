@@ -7,12 +7,8 @@
 //! data.
 
 use http::{HeaderName, HeaderValue, Method};
-use lictor_api::{
-    contract::{FILTERED_HEADER, MAY_BE_FILTERED_HEADER},
-    types::security::Rule,
-};
+use lictor_api::contract::{FILTERED_HEADER, MAY_BE_FILTERED_HEADER};
 use lictor_core::acl::{Caller, Resource};
-use lictor_node::Agent;
 
 use super::{Request, Response, routes::Route};
 
@@ -56,19 +52,4 @@ pub(super) fn mask_filter_header(mut response: Response, may_be_filtered: bool) 
         response.headers.insert(name, HeaderValue::from_static("true"));
     }
     response
-}
-
-/// Records a read whose results the rule `anonymous-catalog` would hide, for `doctor -security`.
-pub(super) fn record_catalog_read(agent: &Agent, caller: &Caller, route: &Route) {
-    const PATHS: [&str; 4] =
-        ["/v1/catalog/node", "/v1/catalog/service", "/v1/catalog/connect/", "/v1/health/"];
-    if agent.kubernetes.is_none() || !PATHS.iter().any(|path| route.path.starts_with(path)) {
-        return;
-    }
-    let state = agent.store.snapshot();
-    if !state.cluster.security.enforces(Rule::AnonymousCatalog) {
-        let problem = "the catalog was read without a token".to_owned();
-        let violation = state.cluster.security.violation(Rule::AnonymousCatalog, "", problem);
-        drop(agent.violations.enforce(caller, vec![violation]));
-    }
 }

@@ -59,7 +59,7 @@ impl ReserveUse {
         let Self { after, kind, key, share } = self;
         caller.exceeds_share(after, *kind, *share).then(|| {
             let problem = format!("limits.quotas.{key} is over 90 % used, and the data of one token exceeds a tenth of it");
-            after.cluster.security.violation(Rule::QuotaShare, "", problem)
+            Rule::QuotaShare.violation("", problem)
         })
     }
 }

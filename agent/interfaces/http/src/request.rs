@@ -74,9 +74,6 @@ impl Context {
     ) -> impl Future<Output = Result<Response, HttpError>> {
         let is_anonymous =
             self.agent.acl.is_enabled() && *self.caller.principal() == Principal::Anonymous;
-        if is_anonymous {
-            anonymous::record_catalog_read(&self.agent, &self.caller, route);
-        }
         let mask = is_anonymous.then(|| anonymous::may_be_filtered(&self.caller, route, &request));
         // Replace the ACL filter header after the handler has run, because the handler's response
         // is shared with other callers that have equal permissions.
@@ -132,13 +129,13 @@ impl Context {
         Ok(self.caller()?.authorize(access)?)
     }
 
-    /// Applies the security profile to a request that the caller's ACL rules allow.
+    /// Applies the security rules to a request that the caller's ACL rules allow.
     pub(super) fn enforce(
         &self,
         check: impl FnOnce(&Caller) -> Vec<Violation>,
     ) -> Result<(), HttpError> {
         let Some(caller) = self.viewer()? else { return Ok(()) };
-        Ok(self.agent.violations.enforce(&caller, check(&caller))?)
+        Ok(lictor_node::violations::refuse(check(&caller))?)
     }
 
     /// Checks that the caller has `agent:read` or `agent:write` on this agent.

@@ -36,6 +36,7 @@ use http::StatusCode;
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use lictor_node::Agent;
+use lictor_runtime::accept::is_from_this_machine;
 use lictor_runtime::{
     Tasks,
     accept::{self, Accepted, Connections, Slot},
@@ -180,6 +181,15 @@ struct LimitedListener {
     group: Arc<ListenerGroup>,
 }
 
+/// How a connection protects its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Channel {
+    Tls,
+    /// The connection does not leave this machine.
+    Local,
+    Plaintext,
+}
+
 /// An accepted connection, before any TLS handshake.
 enum Stream {
     Tcp(TcpStream, SocketAddr),
@@ -269,10 +279,12 @@ impl Server {
                 Box::pin(reject_connection(stream, TOO_MANY_CONNECTIONS_RESPONSE))
             }
             (Stream::Unix(stream), Some(slot)) => {
-                Box::pin(self.serve_connection(Box::new(stream), Peer::Unix, false, slot))
+                Box::pin(self.serve_connection(Box::new(stream), Peer::Unix, Channel::Local, slot))
             }
             (Stream::Tcp(stream, address), Some(slot)) => {
-                Box::pin(self.serve_connection(Box::new(stream), Peer::Tcp(address), false, slot))
+                let channel =
+                    if is_from_this_machine(&stream) { Channel::Local } else { Channel::Plaintext };
+                Box::pin(self.serve_connection(Box::new(stream), Peer::Tcp(address), channel, slot))
             }
             (Stream::Tls(stream, address, tls), Some(slot)) => Box::pin(async move {
                 // Boxed, so that the open connection does not keep the handshake's memory.
@@ -283,7 +295,7 @@ impl Server {
                         Box::pin(self.serve_dialer(stream, address, slot)).await;
                     }
                     Some(stream) => {
-                        self.serve_connection(stream, Peer::Tcp(address), true, slot).await
+                        self.serve_connection(stream, Peer::Tcp(address), Channel::Tls, slot).await
                     }
                     None => {}
                 }
@@ -343,7 +355,7 @@ impl Server {
         self: Arc<Self>,
         stream: Box<dyn crate::connection::Stream>,
         peer: Peer,
-        is_tls: bool,
+        channel: Channel,
         _slot: Slot,
     ) {
         let deadline = Instant::now() + FIRST_HEADER_TIMEOUT;
@@ -363,12 +375,12 @@ impl Server {
         // because no supported method starts with "PR".
         let is_http2 = first.len() > 1 && first.iter().zip(b"PRI ").all(|(sent, its)| sent == its);
         let ended = if is_http2 {
-            Box::pin(self.serve_http2(stream, deadline, &|it| self.plan_request(it, peer, is_tls)))
+            Box::pin(self.serve_http2(stream, deadline, &|it| self.plan_request(it, peer, channel)))
                 .await
         } else {
             let respond = |request: http::Request<Incoming>| -> ResponseFuture {
                 let logged = capture_log_info(&request);
-                Box::pin(self.clone().respond(self.plan_request(request, peer, is_tls), logged))
+                Box::pin(self.clone().respond(self.plan_request(request, peer, channel), logged))
             };
             let max_bytes = self.max_header_bytes.map_or(MAX_HEADER_BYTES, |bytes| bytes as usize);
             let bounds = HeaderLimits { first_deadline: deadline, idle: IDLE_TIMEOUT, max_bytes };

@@ -255,7 +255,6 @@ impl Running {
             requests,
             reloaded: watch::Sender::default(),
             audit,
-            violations: <_>::default(),
             saved_proxy_defaults: <_>::default(),
         });
         let background = BackgroundTasks { agent, routes, tasks, cluster };
@@ -446,13 +445,15 @@ fn build_peer_directory(config: &RuntimeConfig, tls: &ListenerTls) -> PeerDirect
 }
 
 fn build_forwarder(config: &RuntimeConfig, peers: &PeerDirectory) -> Forwarder {
-    Forwarder::new(
+    let forwarder = Forwarder::new(
         peers.connections.clone(),
         peers.servers.clone(),
         config.datacenter.clone(),
         config.node_name.clone(),
         config.performance.rpc_hold_timeout,
-    )
+    );
+    forwarder.allow_plaintext(config.security.allows_plaintext);
+    forwarder
 }
 
 /// Starts a client agent's views, which are local copies of catalog data that the servers keep up

@@ -349,25 +349,13 @@ impl BackgroundTasks {
     }
 
     fn start_security_task(&self) {
-        let agent = self.agent.clone();
-        if agent.server().is_some() {
-            // The first sync would otherwise remove the published names.
-            agent.publish_server_names();
-            self.spawn_restartable("server_names", move |until| {
-                let agent = agent.clone();
-                async move {
-                    until.run_until_cancelled(agent.maintain_server_names()).await;
-                }
-            });
-        } else {
-            // Safe to restart after a panic: a report stays queued until a server has responded.
-            self.spawn_restartable("violation_reports", move |until| {
-                let agent = agent.clone();
-                async move {
-                    until
-                        .run_until_cancelled(agent.violations.reports.send(&agent.forwarder))
-                        .await;
-                }
+        // The first sync would otherwise remove the published names.
+        self.agent.publish_server_names();
+        let acl = self.agent.acl.clone();
+        if self.agent.server().is_none() {
+            self.tasks.restart_until_shutdown("acl.changes", move || {
+                let acl = acl.clone();
+                async move { acl.follow_servers().await }
             });
         }
     }
@@ -491,14 +479,25 @@ impl LeaderTasks {
         }
     }
 
-    /// Starts the task that maintains ACL tokens, if ACLs are enabled.
+    /// Starts the tasks that record the default policies and maintain ACL tokens.
     fn start_acl_tasks(&self, term: &Tasks) {
-        let Self { server, agent } = self;
-        let Some(role) = agent.role.as_ref().filter(|_| agent.acl.is_enabled()) else { return };
-        let initial = role.initial_tokens.clone();
-        let (leading, ending) = (server.clone(), term.shutdown().clone());
+        let Some(role) = self.agent.role.as_ref() else { return };
+        let leader = self.agent.clone();
+        term.restart_until_shutdown("leader.access_defaults", move || {
+            let leader = leader.clone();
+            async move { leader.maintain_access_defaults().await }
+        });
+        let (leader, initial) = (self.agent.clone(), role.initial_tokens.clone());
+        let (leading, ending) = (self.server.clone(), term.shutdown().clone());
         term.restart("leader.tokens", move || {
-            tokens::maintain_acl_tokens(leading.clone(), initial.clone(), ending.clone())
+            let (leader, ending) = (leader.clone(), ending.clone());
+            let maintain =
+                tokens::maintain_acl_tokens(leading.clone(), initial.clone(), ending.clone());
+            async move {
+                if ending.run_until_cancelled(leader.wait_for_acls()).await.is_some() {
+                    maintain.await;
+                }
+            }
         });
     }
 
@@ -527,9 +526,9 @@ impl LeaderTasks {
             async move { leader.record_datacenters().await }
         });
         let leader = agent.clone();
-        term.restart_until_shutdown("leader.security_profile", move || {
+        term.restart_until_shutdown("leader.mesh_gateways", move || {
             let leader = leader.clone();
-            async move { leader.maintain_security_profile().await }
+            async move { leader.maintain_mesh_gateways().await }
         });
         let Some(secondary) = role.secondary.clone() else {
             let server = role.server.clone();
@@ -556,12 +555,14 @@ impl LeaderTasks {
                 async move { following.exchange_holders().await }
             });
         }
-        if agent.acl.is_enabled() {
-            term.restart_until_shutdown("leader.replication", move || {
-                let following = secondary.clone();
-                async move { following.replicate_acls().await }
-            });
-        }
+        let leader = agent.clone();
+        term.restart_until_shutdown("leader.replication", move || {
+            let (leader, following) = (leader.clone(), secondary.clone());
+            async move {
+                leader.wait_for_acls().await;
+                following.replicate_acls().await;
+            }
+        });
     }
 }
 
@@ -572,8 +573,7 @@ async fn serve_dns(agent: Arc<Agent>, listeners: lictor_dns::Listeners, tasks: T
     };
     // Only a server checks ACLs for DNS queries. A client agent answers from data that the servers
     // have already filtered by its token.
-    let checks_acls = agent.acl.is_enabled() && agent.views.is_none();
-    let acl = checks_acls.then(|| agent.acl.clone());
+    let acl = agent.views.is_none().then(|| agent.acl.clone());
     let answering = agent.server().map(|_| agent.clone());
     let backend = lictor_dns::Backend {
         store: agent.store.clone(),

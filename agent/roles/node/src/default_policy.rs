@@ -20,8 +20,13 @@ pub(crate) fn configured_policy(config: &RuntimeConfig) -> DefaultPolicy {
     }
 }
 
+/// Returns the policy in effect. A server that sets none denies if the cluster does.
 pub fn default_policy(config: &RuntimeConfig, state: &State) -> DefaultPolicy {
+    let servers = state.cluster.access_defaults.servers;
+    let cluster_denies =
+        state.cluster.denies_by_default() || servers.is_some_and(|servers| servers.denies_calls);
     match configured_policy(config) {
+        DefaultPolicy::ImpliedAllow if cluster_denies => DefaultPolicy::ImpliedDeny,
         DefaultPolicy::Allow if state.cluster.is_from_consul => DefaultPolicy::ImpliedAllow,
         policy => policy,
     }
@@ -34,8 +39,8 @@ impl Agent {
 
     /// Returns the policies as gossip reports them, for diagnoses on a server.
     pub fn default_policies(&self) -> DefaultPolicies {
-        let (own, servers_allow) =
-            (self.default_policy(), self.config.load().connect.default_allow);
+        let own = self.default_policy();
+        let servers_allow = own.allows();
         let members = self.pools.lan.as_ref().filter(|_| servers_allow).map(|it| it.members());
         let denying = members.iter().flat_map(|it| it.iter()).filter(|member| {
             let policy = member.tags.get(DEFAULT_POLICY_KEY);
@@ -45,7 +50,7 @@ impl Agent {
         DefaultPolicies { servers_allow, denying_nodes }
     }
 
-    /// Only diagnoses read the tag. Requests carry the policy themselves, because gossip lags.
+    /// Diagnoses and the leader read the tag. Requests carry the policy themselves, because gossip lags.
     pub(crate) async fn announce_default_policy(&self) {
         let Some(lan) = &self.pools.lan else { return };
         let (mut tags, policy) = (lan.tags(), configured_policy(&self.config.load()));

@@ -27,6 +27,7 @@ use lictor_server::{
     Server,
     ca::{
         MeshCa,
+        gateway_names::own_names,
         server_tls::{ListenerFiles, ListenerTls},
     },
     rebuild::RebuildMonitor,
@@ -42,6 +43,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::events::Events;
 
+pub mod access_defaults;
 mod audit;
 pub mod certificates;
 pub mod data_dir;
@@ -55,7 +57,7 @@ pub mod pools;
 pub mod protected_addresses;
 mod rebuild;
 pub mod response_cache;
-mod security_profile;
+mod security_exceptions;
 pub mod security_warnings;
 pub mod violations;
 
@@ -104,7 +106,6 @@ pub struct Agent {
     /// Notifies subscribers after each configuration reload.
     pub reloaded: watch::Sender<()>,
     pub audit: AuditLog,
-    pub violations: violations::Violations,
     /// The JSON of the entry that a client agent last read for a connected Envoy.
     pub saved_proxy_defaults: ArcSwapOption<Vec<u8>>,
     pub tickets: tickets::Tickets,
@@ -233,6 +234,14 @@ impl Agent {
         !limits.is_enforced
     }
 
+    /// Puts the names of this server's certificates into the catalog, so that the other servers
+    /// withhold them from ingress gateways too (rule `server-names`).
+    pub fn publish_server_names(&self) {
+        if self.role.is_some() {
+            self.local.set_server_names(&own_names(&self.config.load(), &self.tls));
+        }
+    }
+
     /// Returns an executor for prepared queries on this server.
     pub fn executor(&self) -> Executor {
         Executor {
@@ -267,7 +276,9 @@ impl Agent {
             .map_err(|_| ReloadError::Stopping)??;
         self.dns.store(Arc::new(zone));
         self.acl.reload(&config);
+        self.forwarder.allow_plaintext(config.security.allows_plaintext);
         self.config.store(config);
+        self.publish_server_names();
         self.reloaded.send_replace(());
         Box::pin(self.announce_default_policy()).await;
         if !restart_required.is_empty() {

@@ -296,7 +296,7 @@ fn pool_timing(config: &RuntimeConfig, profile: Profile) -> Timing {
 }
 
 /// Returns the gossip tags of this agent. COMPAT: names and values are Consul's, except for the
-/// `lictor` tag and the intention policy.
+/// `lictor` tag, the default policies and the exception for bootstraps.
 pub fn tags(config: &RuntimeConfig, node_id: &str) -> BTreeMap<String, String> {
     let mut tags: BTreeMap<&str, String> = BTreeMap::from([
         ("dc", config.datacenter.clone()),
@@ -312,7 +312,11 @@ pub fn tags(config: &RuntimeConfig, node_id: &str) -> BTreeMap<String, String> {
         ("lictor", env!("CARGO_PKG_VERSION").to_owned()),
         ("acls", u8::from(config.acl.enabled).to_string()),
         (DEFAULT_POLICY_KEY, crate::default_policy::configured_policy(config).as_str().to_owned()),
+        (crate::access_defaults::ACL_MODE_TAG, config.acl.mode().as_str().to_owned()),
     ]);
+    if config.connect.allows_bootstrap_overrides {
+        tags.insert(crate::security_exceptions::BOOTSTRAP_OVERRIDES_TAG, "1".to_owned());
+    }
     if config.server {
         tags.extend([
             (TAG_ROLE, ROLE_SERVER.to_owned()),

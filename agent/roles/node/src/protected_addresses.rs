@@ -4,9 +4,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use lictor_api::types::security::Rule;
 use lictor_core::state::{State, WatchSet};
-use lictor_mesh::security::protected_addresses::{ProtectedAddresses, find_enforced};
+use lictor_mesh::security::protected_addresses::{ProtectedAddresses, find_watched};
 use lictor_runtime::pool;
 use lictor_store::{Store, Subscription};
 use tokio::{
@@ -30,7 +29,6 @@ pub struct Publisher {
 #[derive(Default)]
 pub struct Published {
     state_index: u64,
-    is_enforced: bool,
     by_cluster: BTreeMap<String, ProtectedAddresses>,
 }
 
@@ -43,7 +41,7 @@ impl Published {
 impl Publisher {
     /// A sidecar replaces its addresses with the first ones, so these must be current.
     pub fn subscribe(&self, state: &State) -> watch::Receiver<Published> {
-        if self.published.is_closed() || self.published.borrow().is_enforced != is_enforced(state) {
+        if self.published.is_closed() {
             self.publish(state, &mut WatchSet::default());
         }
         let receiver = self.published.subscribe();
@@ -71,7 +69,7 @@ impl Publisher {
             inputs.take_change();
             let (state, mut topics, started) =
                 (store.snapshot(), WatchSet::default(), Instant::now());
-            pool::run_if(is_enforced(&state), || self.publish(&state, &mut topics)).await;
+            pool::run(|| self.publish(&state, &mut topics)).await;
             inputs.follow(topics, &state);
             drop(state);
             let streams = u32::try_from(self.published.receiver_count()).unwrap_or(u32::MAX);
@@ -81,12 +79,12 @@ impl Publisher {
     }
 
     fn publish(&self, state: &State, topics: &mut WatchSet) {
-        let found = find_enforced(state, topics);
+        let found = find_watched(state, topics);
         self.published.send_if_modified(|published| {
             if state.index < published.state_index {
                 return false;
             }
-            (published.state_index, published.is_enforced) = (state.index, is_enforced(state));
+            published.state_index = state.index;
             let count = published.by_cluster.len();
             published.by_cluster.retain(|cluster, _| found.contains_key(cluster));
             let mut is_changed = published.by_cluster.len() != count;
@@ -96,8 +94,4 @@ impl Publisher {
             is_changed
         });
     }
-}
-
-fn is_enforced(state: &State) -> bool {
-    state.cluster.security.enforces(Rule::PlaintextFallback)
 }

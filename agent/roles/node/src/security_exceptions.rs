@@ -1,39 +1,60 @@
-//! Applies this server's `security` block to the cluster, and reports where the two differ.
-//!
-//! A server on a VM without the block changes nothing, so a forgotten key never weakens the profile.
+//! Applies an agent's exceptions to the security rules, and reports where they are not in effect.
 
-use std::{future::pending, time::Duration};
+use std::{collections::BTreeSet, future::pending, time::Duration};
 
 use lictor_api::types::{
     replication::DatacenterRole,
-    security::{Rule, SecuritySettings, ServerProblem},
+    security::{Rule, SecuritySettings, ServerProblem, Violation},
 };
-use lictor_core::{
-    feature_level::SECURITY_PROFILE_LEVEL,
-    state::{State, Topic},
-};
-use lictor_server::{Server, ca::gateway_names::own_names};
+use lictor_core::state::{State, Topic};
+use lictor_server::Server;
 use tokio::time::{sleep, timeout};
 
 use crate::Agent;
 
+/// The gossip tag of an agent with `connect.allow_bootstrap_overrides`. Only diagnoses read it.
+pub(crate) const BOOTSTRAP_OVERRIDES_TAG: &str = "overrides";
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Agent {
-    /// Needs no request to a server. A client agent knows only the rules that it applies itself.
-    pub fn enforces(&self, rule: Rule) -> bool {
-        match self.server() {
-            Some(_) => self.store.snapshot().cluster.security.enforces(rule),
-            None => self.forwarder.enforces(rule.name()),
-        }
+    /// Returns whether this server sends private keys over a connection without TLS.
+    pub fn allows_plaintext_keys(&self) -> bool {
+        !self.acl.denies_by_default() || self.config.load().security.allows_plaintext
     }
 
-    /// The leader's task. Never returns.
-    pub async fn maintain_security_profile(&self) {
+    /// Reports a server whose client agents get no private key, because they connect without TLS.
+    pub fn plaintext_violation(&self) -> Option<Violation> {
+        let config = self.config.load();
+        let has_tls = config.tls.internal_rpc.verify_outgoing || config.tls.auto;
+        let is_local = config.advertise_addr.to_canonical().is_loopback();
+        (!has_tls && !is_local && !self.allows_plaintext_keys()).then(|| {
+            let problem = format!(
+                "the server {} uses no TLS, so Envoys and native applications on other machines \
+                 get no private key from it",
+                config.node_name
+            );
+            Rule::PlaintextKeys.violation("", problem)
+        })
+    }
+
+    /// Returns whether this agent's Envoys get no static listeners and clusters.
+    pub fn restricts_bootstraps(&self) -> bool {
+        self.acl.denies_by_default() && !self.config.load().connect.allows_bootstrap_overrides
+    }
+
+    /// Returns the names of the nodes with `connect.allow_bootstrap_overrides`, in lower case.
+    pub fn nodes_allowing_bootstrap_overrides(&self) -> BTreeSet<String> {
+        let members = self.pools.lan_members(&self.config.load(), &self.node_id).borrow().clone();
+        let allowing = members.iter().filter(|member| member.tag(BOOTSTRAP_OVERRIDES_TAG) == "1");
+        allowing.map(|member| member.name.to_lowercase()).collect()
+    }
+
+    /// The leader's task that stores `security.mesh_gateways`. Never returns.
+    pub async fn maintain_mesh_gateways(&self) {
         let mut reloaded = self.reloaded.subscribe();
         loop {
-            let wanted = self.wanted_profile();
+            let wanted = self.wanted_mesh_gateways();
             tokio::select! {
                 () = self.keep_stored(wanted) => {}
                 Ok(()) = reloaded.changed() => {}
@@ -41,57 +62,31 @@ impl Agent {
         }
     }
 
-    /// Keeps this server's certificate names in the catalog under [`Rule::ServerNames`]. Never returns.
-    pub async fn maintain_server_names(&self) {
-        let mut reloaded = self.reloaded.subscribe();
-        loop {
-            let is_enforced = self.publish_server_names();
-            let switched = self.store.wait_for(|state, topics| {
-                topics.add(Topic::Replication);
-                (state.cluster.security.enforces(Rule::ServerNames) != is_enforced).then_some(())
-            });
-            tokio::select! {
-                _ = switched => {}
-                Ok(()) = reloaded.changed() => {}
-            }
-        }
-    }
-
-    /// Returns whether the stored profile enforces the rule.
-    pub fn publish_server_names(&self) -> bool {
-        let config = self.config.load();
-        let is_enforced = self.store.snapshot().cluster.security.enforces(Rule::ServerNames);
-        // After a restart, the stored profile can lag behind the configuration.
-        let is_wanted = config.security.as_ref().is_some_and(|it| it.enforces(Rule::ServerNames));
-        let names =
-            if is_enforced || is_wanted { own_names(&config, &self.tls) } else { Vec::new() };
-        self.local.set_server_names(&names);
-        is_enforced
-    }
-
-    /// The chart gives all servers one file, and omits the block for the profile `consul`.
-    fn wanted_profile(&self) -> Option<SecuritySettings> {
+    /// On VMs, a server without the key keeps the stored list. The chart gives all servers one file.
+    fn wanted_mesh_gateways(&self) -> Option<BTreeSet<String>> {
         let is_chart = self.kubernetes.as_ref().is_some_and(|it| it.servers_run_in_cluster());
-        let default = (is_chart && self.secondary().is_none()).then(SecuritySettings::default);
-        self.config.load().security.clone().or(default)
+        let default = (is_chart && self.secondary().is_none()).then(BTreeSet::new);
+        self.config.load().security.mesh_gateways.clone().or(default)
     }
 
-    async fn keep_stored(&self, wanted: Option<SecuritySettings>) {
+    async fn keep_stored(&self, wanted: Option<BTreeSet<String>>) {
         let Some((server, wanted)) = self.server().zip(wanted) else { return pending().await };
         loop {
             let differs = self.store.wait_for(|state, topics| {
                 topics.add(Topic::Replication);
-                (!self.follows_primary(state) && Server::needs_security_profile(state, &wanted))
-                    .then_some(())
+                let stored = (*state.cluster.security).clone();
+                let settings = SecuritySettings { mesh_gateways: wanted.clone(), ..stored };
+                (!self.follows_primary(state) && Server::needs_security_settings(state, &settings))
+                    .then_some(settings)
             });
-            if timeout(WARNING_INTERVAL, differs).await.is_err() {
-                if let Some(ServerProblem { problem, fix, .. }) =
-                    self.security_problem(&self.store.snapshot())
-                {
-                    tracing::warn!(fix, "{problem}");
+            let Ok(settings) = timeout(WARNING_INTERVAL, differs).await else {
+                if let Some(found) = self.mesh_gateways_problem(&self.store.snapshot()) {
+                    tracing::warn!(fix = found.fix, "{}", found.problem);
                 }
-            } else if let Err(error) = server.store_security_profile(wanted.clone()).await {
-                tracing::warn!(%error, "failed to store the security profile");
+                continue;
+            };
+            if let Err(error) = server.store_security_settings(settings).await {
+                tracing::warn!(%error, "failed to store security.mesh_gateways");
                 sleep(RETRY_INTERVAL).await;
             }
         }
@@ -104,33 +99,19 @@ impl Agent {
         )
     }
 
-    pub fn security_problem(&self, state: &State) -> Option<ServerProblem> {
-        let (config, stored) = (self.config.load(), &*state.cluster.security);
-        let name = &config.node_name;
-        if stored.is_strict() && config.acl.default_allow {
-            return Some(ServerProblem {
-                problem: format!(
-                    "the profile is strict, but the ACLs of the server {name} allow by default"
-                ),
-                fix: "set acl.enabled = true and acl.default_policy = \"deny\", and restart it"
-                    .into(),
-                weakens_security: true,
-            });
-        }
-        let wanted = self.wanted_profile().filter(|it| it != stored)?;
-        let fix = if state.cluster.feature_level < SECURITY_PROFILE_LEVEL {
-            "upgrade all servers"
-        } else if self.follows_primary(state) {
-            "move the block to the servers of the primary datacenter"
-        } else {
-            "give all servers the same block, and run lictor reload on each; the leader's applies"
+    /// Reports that this server's list differs from the stored one.
+    pub fn mesh_gateways_problem(&self, state: &State) -> Option<ServerProblem> {
+        let stored = &state.cluster.security.mesh_gateways;
+        let wanted = self.wanted_mesh_gateways().filter(|wanted| wanted != stored)?;
+        let fix = match self.follows_primary(state) {
+            true => "move the key to the servers of the primary datacenter",
+            false => "give all servers the same list, and reload them; the leader's applies",
         };
+        let name = &self.config.load().node_name;
         Some(ServerProblem {
-            problem: format!("the security block of the server {name} is not in effect"),
+            problem: format!("security.mesh_gateways of the server {name} is not in effect"),
             fix: fix.to_owned(),
-            weakens_security: Rule::ALL
-                .iter()
-                .any(|it| wanted.enforces(*it) && !stored.enforces(*it)),
+            weakens_security: !stored.is_subset(&wanted),
         })
     }
 }

@@ -30,7 +30,7 @@ mod remote;
 pub mod remote_services;
 pub mod replication;
 pub mod scale_down;
-mod security_profile;
+mod security_settings;
 pub mod sessions;
 pub mod sidecar_reports;
 pub mod snapshots;
@@ -545,6 +545,7 @@ fn command_latency_metric(command: &Command) -> Option<&'static Sample> {
         | Command::Replication(_)
         | Command::VirtualAddress(_)
         | Command::SetSecurityProfile(_)
+        | Command::SetAccessDefaults(_)
         | Command::Holder(_)
         | Command::Join(_)
         | Command::Peering(_)

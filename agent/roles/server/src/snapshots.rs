@@ -19,9 +19,11 @@ use std::{
 };
 
 use futures_util::TryFutureExt as _;
+use lictor_api::default_policy::AclMode;
 use lictor_api::query::{Consistency, QueryMeta};
 use lictor_cluster::message::Parts;
 use lictor_consensus::Keyring;
+use lictor_core::state::ServerDefaults;
 use lictor_core::{
     feature_level::LARGE_STATE_LEVEL,
     fsm::{
@@ -82,13 +84,34 @@ pub enum SnapshotError {
         .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
     )]
     WeakerSecurity(Vec<ImportWarning>),
+    /// The snapshot's cluster had stricter default policies than this one.
+    #[error(
+        "the restore would weaken security, so nothing was changed. The snapshot comes from servers \
+         with {0}. Set that on these servers and restart them, or accept the risk with the flag \
+         -{ACCEPT_WEAKER_SECURITY} or the query parameter ?{ACCEPT_WEAKER_SECURITY}"
+    )]
+    WeakerDefaults(&'static str),
 }
 
-/// How a restore treats a Consul snapshot with restrictions that lictor would not enforce.
+/// How a restore treats a snapshot with restrictions that lictor would not enforce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WeakerSecurity {
-    Refuse,
+    /// Refuse the restore. These are the default policies in effect.
+    Refuse(ServerDefaults),
     Accept,
+}
+
+/// Returns the settings of the cluster that saved `state`, if they were stricter than `current`.
+fn lost_defaults(state: &State, current: ServerDefaults) -> Option<&'static str> {
+    let recorded = state.cluster.access_defaults.servers;
+    // Consul and 0.5.0 record no defaults, but only a cluster with ACLs has tokens of its own.
+    let has_tokens = recorded.is_none() && state.acl.tokens().len() > 1;
+    let acls = state.cluster.acl_mode().max(AclMode::new(has_tokens, true));
+    if acls > current.acls {
+        return Some(acls.settings());
+    }
+    (recorded.is_some_and(|saved| saved.denies_calls) && !current.denies_calls)
+        .then_some("default_intention_policy = \"deny\"")
 }
 
 /// The source of the encoded state that a restore replicates.
@@ -180,8 +203,12 @@ impl Server {
             let (UnpackedArchive { meta, state, import }, was_sealed) =
                 archive::unseal(file, server.consensus().keyring())?;
             let risks = import.as_ref().map(ImportReport::security_warnings).unwrap_or_default();
-            if weaker_security == WeakerSecurity::Refuse && !risks.is_empty() {
-                return Err(SnapshotError::WeakerSecurity(risks));
+            if let WeakerSecurity::Refuse(current) = weaker_security {
+                if !risks.is_empty() {
+                    return Err(SnapshotError::WeakerSecurity(risks));
+                } else if let Some(settings) = lost_defaults(&state, current) {
+                    return Err(SnapshotError::WeakerDefaults(settings));
+                }
             }
             // An independent secondary may return to its own root, which undoes `follow-ca`.
             if !kept.contains(&Kept::Entries)

@@ -164,5 +164,14 @@ impl Connections {
     }
 }
 
+/// Returns whether an accepted connection comes from this machine. Linux gives a connection to one of
+/// the machine's addresses that same address as its source, and drops such packets from outside.
+pub fn is_from_this_machine(stream: &tokio::net::TcpStream) -> bool {
+    let ends = stream.peer_addr().ok().zip(stream.local_addr().ok());
+    ends.is_some_and(|(peer, local)| {
+        peer.ip() == local.ip() || peer.ip().to_canonical().is_loopback()
+    })
+}
+
 #[cfg(test)]
 mod tests;

@@ -202,8 +202,9 @@ impl<'a> JoinRequest<'a> {
         ensure!(
             trusted.verify(Purpose::Server, leaf, cas, UnixTime::now()).is_ok()
                 && role::of_certificates(chain, &config.domain).is_server_of(&config.datacenter),
-            "this machine belongs to another cluster or datacenter than the token. To move it, stop \
-             its agent, and remove {} and the contents of {}",
+            "this machine belongs to another cluster or datacenter than the token. To move it, \
+             check that its cluster does not need it, stop its agent, and move {} and the contents \
+             of {} aside",
             dir.join(super::machine::CONFIG_FILE).display(),
             self.machine.data_dir().display()
         );

@@ -19,8 +19,8 @@ pub(super) struct EnvoyFlags {
     /// Run Envoy even if its version is not supported
     #[arg(long)]
     pub(super) ignore_envoy_compatibility: bool,
-    /// Under the strict profile, apply the static listeners and clusters of the proxy's Config; they
-    /// can bypass intentions
+    /// Apply the static listeners and clusters of this proxy's Config, as the agent's key
+    /// connect.allow_bootstrap_overrides does; they can bypass intentions
     #[arg(long)]
     pub(super) allow_bootstrap_overrides: bool,
     /// File for the access log of Envoy's admin listener; no log by default

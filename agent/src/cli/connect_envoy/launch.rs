@@ -29,6 +29,8 @@ const HOT_RESTART_ARGUMENTS: [&str; 5] = [
     "--base-id",
     "--use-dynamic-base-id",
 ];
+/// A denied caller keeps its TCP connection until a drain ends, which takes 600 seconds by default.
+const DRAIN_TIME: [&str; 2] = ["--drain-time-s", "30"];
 const SKIP_CHECK_ADVICE: &str = "add -ignore-envoy-compatibility to skip this check";
 
 /// An Envoy program with its arguments.
@@ -58,6 +60,9 @@ impl Envoy {
         // Hot restart allows only one Envoy per base ID on a machine.
         if !names.iter().any(|name| HOT_RESTART_ARGUMENTS.contains(name)) {
             all.push(DISABLE_HOT_RESTART.to_owned());
+        }
+        if !names.contains(&DRAIN_TIME[0]) {
+            all.extend(DRAIN_TIME.map(str::to_owned));
         }
         all.extend_from_slice(arguments);
         Ok(Self { program: program.unwrap_or("envoy").to_owned(), arguments: all, alternative })
@@ -173,8 +178,13 @@ mod tests {
     }
 
     #[test]
-    fn disables_hot_restart_unless_the_user_decides() {
-        let arguments = |given: &str| envoy("envoy", given).unwrap().arguments.join(" ");
+    fn disables_hot_restart_and_shortens_drains_unless_the_user_decides() {
+        let all = |given: &str| envoy("envoy", given).unwrap().arguments.join(" ");
+        assert_eq!(all(""), "--disable-hot-restart --drain-time-s 30");
+        assert_eq!(all("--drain-time-s=5"), "--disable-hot-restart --drain-time-s=5");
+        let arguments = |given: &str| {
+            all(given).replace("--drain-time-s 30 ", "").replace(" --drain-time-s 30", "")
+        };
         assert_eq!(arguments(""), "--disable-hot-restart");
         assert_eq!(arguments("--concurrency 1"), "--disable-hot-restart --concurrency 1");
         for given in [

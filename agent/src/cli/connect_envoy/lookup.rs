@@ -8,8 +8,7 @@ use lictor_api::{
     Secret,
     client::{Client, ClientError, Config, escape},
     envoy_settings::{
-        ANY_PROXY, BOOTSTRAP_PARAMETER, NEEDS_TICKET_FIELD, RESTRICTED_FIELD, TICKET_FIELD,
-        TICKET_PARAMETER,
+        ANY_PROXY, BOOTSTRAP_PARAMETER, RESTRICTED_FIELD, TICKET_FIELD, TICKET_PARAMETER,
     },
     mesh::saved::{PROXY_DEFAULTS_PATH, SERVER_WAIT},
     types::{agent::AgentService, catalog::ServiceKind},
@@ -57,10 +56,11 @@ pub(super) async fn sidecar(client: &Client, id: &str) -> anyhow::Result<AgentSe
 pub(super) async fn ticket(client: &Client, id: &str, is_file: bool) -> anyhow::Result<Secret> {
     let path = format!("/v1/agent/service/{}", escape(id));
     let query = [(TICKET_PARAMETER, if is_file { ANY_PROXY } else { "envoy" })];
+    let client = client.clone().with_timeout(SERVER_TIMEOUT);
     let response = client.get(&path, &query).await.and_then(|it| it.success()?.document());
     let response = response.with_context(|| format!("requesting a ticket for proxy {id:?}"))?;
     let ticket = response[TICKET_FIELD].as_str().context(
-        "the agent is too old to issue a ticket (security rule envoy-token): upgrade the agent",
+        "the agent issued no ticket (security rule envoy-token): point -http-addr at a lictor agent",
     )?;
     Ok(ticket.into())
 }
@@ -69,38 +69,20 @@ pub(super) struct Defaults {
     pub(super) config: Map<String, Value>,
     /// True if the servers have not responded, and the agent has kept the entry.
     pub(super) is_saved: bool,
-    /// Whether the servers enforce the rule `envoy-bootstrap`.
-    pub(super) is_restricted: bool,
-    /// Whether the servers enforce the rule `envoy-token`.
-    pub(super) needs_ticket: bool,
 }
 
 impl Defaults {
     fn new(entry: &Value, is_saved: bool) -> Self {
         let config = entry["Config"].as_object().cloned().unwrap_or_default();
-        let [is_restricted, needs_ticket] =
-            [RESTRICTED_FIELD, NEEDS_TICKET_FIELD].map(|it| entry[it].as_bool() == Some(true));
-        Self { config, is_saved, is_restricted, needs_ticket }
+        Self { config, is_saved }
     }
 }
 
-/// Returns only the rules. They arrived with the token, so the agent has them in an outage.
-pub(super) async fn known_rules(client: &Client, id: &str) -> anyhow::Result<Defaults> {
+/// Returns whether the rule `envoy-bootstrap` applies on the agent. The agent needs no server for this.
+pub(super) async fn is_restricted(client: &Client, id: &str) -> anyhow::Result<bool> {
     let path = format!("/v1/agent/service/{}", escape(id));
     let rules = client.get(&path, &[(BOOTSTRAP_PARAMETER, "")]).await?.success()?.document()?;
-    Ok(Defaults::new(&rules, true))
-}
-
-/// Reads the rules for a bootstrap that does not use `proxy-defaults`.
-pub(super) async fn rules(client: &Client, id: &str) -> anyhow::Result<Defaults> {
-    let current = tokio::time::timeout(SERVER_WAIT, Box::pin(current_defaults(client))).await;
-    if let Ok(Ok(entry)) = current {
-        return Ok(Defaults::new(&entry, false));
-    }
-    let client = client.clone().with_timeout(SERVER_TIMEOUT);
-    Box::pin(known_rules(&client, id)).await.context(
-        "failed to read the security rule envoy-token from the agent; check -http-addr and the token",
-    )
+    Ok(rules[RESTRICTED_FIELD].as_bool() != Some(false))
 }
 
 /// Returns whether a request got no response from an agent.
@@ -128,8 +110,7 @@ pub(super) async fn defaults(client: &Client) -> anyhow::Result<Defaults> {
 /// registration. Every token may read the entry, and a stale read needs no leader.
 async fn current_defaults(client: &Client) -> anyhow::Result<Value> {
     let client = client.clone().with_timeout(SERVER_TIMEOUT);
-    let query = [("stale", ""), (BOOTSTRAP_PARAMETER, ""), (TICKET_PARAMETER, "")];
-    let response = client.get("/v1/config/proxy-defaults/global", &query).await?;
+    let response = client.get("/v1/config/proxy-defaults/global", &[("stale", "")]).await?;
     if response.status == StatusCode::NOT_FOUND {
         return Ok(Value::Null);
     }

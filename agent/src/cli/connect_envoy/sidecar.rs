@@ -12,7 +12,6 @@ use serde_json::{Map, Value, json};
 use super::{
     flags::EnvoyFlags,
     listeners::{AdminListeners, local_address},
-    lookup::Defaults,
     message::extension,
     settings::Settings,
     stats_tags::stats_config,
@@ -21,15 +20,13 @@ use crate::cli::connect_proxy::non_empty_flag;
 
 const TEMPLATE_KEY: &str = "envoy_bootstrap_json_tpl";
 
-/// A sidecar's registration. It has only the rules with `-no-central-config`.
+/// A sidecar's registration. It is empty with `-no-central-config`.
 #[derive(Default)]
 pub(super) struct Sidecar {
     pub(super) datacenter: String,
     pub(super) proxy: ConnectProxyConfig,
-    /// Whether static listeners and clusters need `-allow-bootstrap-overrides`.
+    /// Whether the agent forbids static listeners and clusters.
     pub(super) is_restricted: bool,
-    /// Whether the rule `envoy-token` applies.
-    pub(super) needs_ticket: bool,
     /// The path of the Unix socket that replaces the admin port.
     pub(super) admin_socket: Option<String>,
 }
@@ -44,11 +41,6 @@ pub(super) struct Rendered {
 }
 
 impl Sidecar {
-    pub(super) fn add_rules(&mut self, defaults: &Defaults) {
-        self.is_restricted |= defaults.is_restricted;
-        self.needs_ticket |= defaults.needs_ticket;
-    }
-
     /// Adds the keys of `proxy-defaults` that the registration does not set.
     pub(super) fn merge_defaults(&mut self, defaults: Map<String, Value>) {
         for (key, value) in defaults {

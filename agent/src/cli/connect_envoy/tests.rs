@@ -101,7 +101,7 @@ fn listeners_forward_to_the_admin_port_or_the_backend() {
 }
 
 #[test]
-fn static_resources_need_the_flag_under_strict() {
+fn restricted_static_resources_need_the_flag() {
     for key in ["envoy_extra_static_clusters_json", "envoy_extra_static_listeners_json"] {
         for (flags, is_applied) in [("", false), ("-allow-bootstrap-overrides", true)] {
             let rendered = render_with_rule(&json!({ key: r#"{"name": "marker"}"# }), flags, true);
@@ -121,13 +121,12 @@ fn source_networks_are_rejected_where_they_have_no_effect() {
 }
 
 #[tokio::test]
-async fn strict_profile_gets_a_private_admin_socket() {
+async fn token_gets_a_private_admin_socket() {
     let mut sidecar = Sidecar::default();
-    assert_eq!(command("").admin_socket(&sidecar), None);
-    sidecar.needs_ticket = true;
-    assert_eq!(command("-admin-bind 127.0.0.1:19000").admin_socket(&sidecar), None);
+    assert_eq!(command("").admin_socket(false), None);
+    assert_eq!(command("-admin-bind 127.0.0.1:19000").admin_socket(true), None);
     let subcommand = command("-envoy-ready-bind-address ::1 -envoy-ready-bind-port 9104");
-    sidecar.admin_socket = subcommand.admin_socket(&sidecar);
+    sidecar.admin_socket = subcommand.admin_socket(true);
     let bootstrap = build("-grpc-addr unix://s").await.unwrap();
     let document = sidecar.render(&bootstrap, &subcommand.envoy).unwrap().document;
     let path = sidecar.admin_socket.unwrap();
@@ -137,36 +136,22 @@ async fn strict_profile_gets_a_private_admin_socket() {
 }
 
 #[tokio::test]
-async fn strict_profile_replaces_the_token_without_central_config() {
-    let config = json!({ "envoy_extra_static_clusters_json": "{}" });
-    let rules = json!({ "NeedsTicket": true, "IsBootstrapRestricted": true, "Config": config });
-    // The second route has the rules that the agent knows while the servers are down.
-    for route in ["proxy-defaults", "web-proxy?envoy-bootstrap"] {
-        let ticket = ("web-proxy?proxy-ticket=any", json!({ "Ticket": "ticket" }));
-        let routes = [(route, rules.clone()), ticket];
-        for kind in ["", "-gateway ingress", "-gateway terminating"] {
-            let flags = format!("-grpc-addr unix://s -token secret {kind}");
-            let bootstrap = build_with_agent(&flags, &routes).await.unwrap();
-            assert_eq!(bootstrap.token, Some("ticket".into()), "{route} {kind}");
-            assert_eq!(bootstrap.admin.is_none(), kind.is_empty(), "{route} {kind}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn token_is_written_only_without_the_rule_or_an_agent() {
-    let rules = |needs_ticket: bool| [("proxy-defaults", json!({ "NeedsTicket": needs_ticket }))];
-    for kind in ["", "-gateway api"] {
+async fn ticket_replaces_the_token_unless_no_agent_responds() {
+    let routes = [("web-proxy?proxy-ticket=any", json!({ "Ticket": "ticket" }))];
+    for kind in ["", "-gateway ingress", "-gateway terminating"] {
         let flags = format!("-grpc-addr unix://s -token secret {kind}");
-        let bootstrap = build_with_agent(&flags, &rules(false)).await.unwrap();
-        assert_eq!(bootstrap.token, Some("secret".into()));
-        assert_eq!(bootstrap.admin, "127.0.0.1:19000".parse().ok());
-        let message = build_with_agent(&flags, &rules(true)).await.unwrap_err();
-        assert!(message.contains("requesting a ticket"), "{message}");
+        let bootstrap = build_with_agent(&flags, &routes).await.unwrap();
+        assert_eq!(bootstrap.token, Some("ticket".into()), "{kind}");
+        assert_eq!(bootstrap.admin.is_none(), kind.is_empty(), "{kind}");
         let message = build_with_agent(&flags, &[]).await.unwrap_err();
-        assert!(message.contains("failed to read the security rule"), "{message}");
-        assert_eq!(build(&flags).await.unwrap().token, Some("secret".into()));
+        assert!(message.contains("requesting a ticket"), "{message}");
+        let offline = build(&flags).await.unwrap();
+        assert_eq!(
+            (offline.token, offline.admin.is_none()),
+            (Some("secret".into()), kind.is_empty())
+        );
     }
+    assert_eq!(build("-grpc-addr unix://s").await.unwrap().admin, "127.0.0.1:19000".parse().ok());
 }
 
 #[test]
@@ -235,12 +220,13 @@ fn warns_about_flags_without_effect() {
 }
 
 #[tokio::test]
-async fn keeps_relative_socket_path_and_token() {
+async fn keeps_relative_socket_path() {
     let flags = "-grpc-addr unix://alloc/tmp/consul_grpc.sock \
                  -admin-bind 127.0.0.2:19001 -address 127.0.0.1:19101 -token secret -namespace default";
-    let bootstrap = build_with_agent(flags, &[("proxy-defaults", json!({}))]).await.unwrap();
+    let routes = [("proxy-ticket", json!({ "Ticket": "ticket" }))];
+    let bootstrap = build_with_agent(flags, &routes).await.unwrap();
     assert_eq!(bootstrap.agent, AgentAddress::Unix("alloc/tmp/consul_grpc.sock".into()));
-    assert_eq!((bootstrap.tls, bootstrap.token), (None, Some("secret".into())));
+    assert_eq!((bootstrap.tls, bootstrap.token), (None, Some("ticket".into())));
     assert_eq!(bootstrap.admin, "127.0.0.2:19001".parse().ok());
     assert_eq!(bootstrap.gateway_health_listener, None);
 }

@@ -55,7 +55,7 @@ pub(crate) struct GatewayFlags {
     #[arg(long)]
     deregister_after_critical: Option<GoDuration>,
     /// With -gateway api or terminating: directory that may hold key files; repeatable; by
-    /// default any, or /consul/userconfig under the strict profile
+    /// default /etc/consul-gateway/NAME and /consul/userconfig, or any unless ACLs deny by default
     #[arg(long, value_parser = parse_key_directory)]
     pub(crate) key_directory: Vec<String>,
     /// With -gateway mesh: networks that may connect, separated by commas; all by default

@@ -23,7 +23,7 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Flags of `snapshot restore`.
 #[derive(Debug, clap::Args)]
 pub struct RestoreCommand {
-    /// Restore a Consul snapshot even if lictor would not enforce some of its restrictions
+    /// Restore even if these servers would not enforce some restrictions of the snapshot
     #[arg(long)]
     accept_weaker_security: bool,
     /// Snapshot file written by `snapshot save`

@@ -4,6 +4,7 @@
 
 mod freeze;
 mod preconditions;
+mod security_rules;
 mod status;
 
 use std::{path::PathBuf, process::ExitCode, time::Instant};
@@ -12,8 +13,14 @@ use anyhow::{Context as _, anyhow, ensure};
 use lictor_api::{
     GoDuration,
     client::{Client, Config, Token},
+    types::security::{ALL_PARAMETER, SECURITY_PATH, SecurityReport},
 };
-use lictor_cli::{Subcommand, api_flags::AgentFlags, child::ShutdownSignals, output::print_line};
+use lictor_cli::{
+    Subcommand,
+    api_flags::AgentFlags,
+    child::ShutdownSignals,
+    output::{print_escaped_line, print_line},
+};
 use lictor_core::state::State;
 use lictor_server::{
     archive::{self, UnpackedArchive},
@@ -59,7 +66,8 @@ accepts no write, while DNS and mesh traffic continue. The command then copies t
 the lictor server at -http-addr. See docs/migrate.md.
 
 Nothing changes if Consul can still commit, if the remaining server was not the last leader, or if
-lictor already has data. Run the command on a host that reaches the RPC ports of Consul's servers.
+lictor already has data. The checks also name each record that lictor's security rules would refuse.
+Run the command on a host that reaches the RPC ports of Consul's servers.
 
 Examples:
   lictor snapshot take-over -consul-addr 10.0.0.11:8500 -check
@@ -141,6 +149,13 @@ impl TakeOverCommand {
         problems.extend(preconditions::tls_problem(&trial.state).map(str::to_owned));
         let weaker = inspect::report_import(&report).err().filter(|_| !self.accept_weaker_security);
         problems.extend(weaker.map(|it| it.to_string()));
+        let servers: SecurityReport = lictor
+            .get_json(SECURITY_PATH, &[(ALL_PARAMETER, "")])
+            .await
+            .context("Error reading the security settings from -http-addr")?;
+        let review = security_rules::review(&trial.state, &new.debug_config, &servers);
+        review.notes.iter().for_each(|note| print_escaped_line(format!("    Check: {note}")));
+        problems.extend(review.refusals);
         ensure!(problems.is_empty(), "{}", problems.join("\n"));
         if preconditions::has_gateways(&trial.state) {
             print_line(
@@ -183,7 +198,7 @@ async fn require_empty(lictor: &Client, consul: &State) -> anyhow::Result<()> {
     ensure!(
         data.is_empty(),
         "lictor already has data: {}. If that is from a takeover, continue with the client agents. \
-         Otherwise start its servers with empty data directories.",
+         Otherwise check that you do not need this data, and move the servers' data directories aside.",
         data.join(", ")
     );
     Ok(())

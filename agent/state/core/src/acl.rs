@@ -71,9 +71,9 @@ pub enum PermissionDenied {
     /// The caller used a credential other than an ACL token.
     #[error("Permission denied: provided token lacks permission {0}")]
     Other(String),
-    /// The ACL rules allow the request, but a rule of the security profile does not.
+    /// The ACL rules allow the request, but a security rule does not.
     #[error("Permission denied: {0}")]
-    Profile(String),
+    SecurityRule(String),
 }
 
 impl Caller {

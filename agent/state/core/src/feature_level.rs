@@ -14,7 +14,7 @@
 //! [`Command::feature_level`]: crate::fsm::Command::feature_level
 
 /// The highest feature level that this version of lictor supports.
-pub const FEATURE_LEVEL: u32 = PLAINTEXT_CALLS_LEVEL;
+pub const FEATURE_LEVEL: u32 = ACCESS_DEFAULTS_LEVEL;
 
 /// Feature level 1, which adds:
 ///
@@ -123,7 +123,7 @@ pub const SESSION_CHECKS_LEVEL: u32 = 17;
 pub const WRITTEN_TENANCY_LEVEL: u32 = 17;
 /// The feature level from which a cluster records that its data was imported from Consul.
 pub const CONSUL_ORIGIN_LEVEL: u32 = 17;
-/// The feature level that adds the security profile.
+/// The feature level that stores the `security` block.
 pub const SECURITY_PROFILE_LEVEL: u32 = 17;
 /// The feature level that adds the table of certificate holders.
 pub const HOLDERS_LEVEL: u32 = 17;
@@ -133,6 +133,14 @@ pub const SEALING_LEVEL: u32 = 17;
 pub const JOIN_TOKENS_LEVEL: u32 = 17;
 /// The feature level that adds cluster peering.
 pub const PEERING_LEVEL: u32 = 17;
+
+/// The feature level from which a cluster stores its default policies.
+pub const ACCESS_DEFAULTS_LEVEL: u32 = 18;
+/// The feature level from which a cluster remembers which configured tokens it has created.
+pub const INITIAL_TOKEN_LEVEL: u32 = 18;
+/// The feature level that adds `FailureModeAllow` to `builtin/ext-authz`. Older servers would skip
+/// such an extension, or deny all traffic.
+pub const FAILURE_MODE_LEVEL: u32 = 18;
 
 /// The highest feature level supported by a release that loads data without checking its feature
 /// level. Such a release must not open data of a higher level, so that data needs a newer format

@@ -45,12 +45,13 @@ use serde::{Deserialize, Serialize};
 pub use crate::feature_level::FEATURE_LEVEL;
 use crate::{
     feature_level::{
-        ACL_AND_CLUSTER_ID_LEVEL, CONSUL_ORIGIN_LEVEL, HOLDERS_LEVEL, JOIN_TOKENS_LEVEL,
-        PEERING_LEVEL, PREPARED_QUERY_LEVEL, SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL,
+        ACCESS_DEFAULTS_LEVEL, ACL_AND_CLUSTER_ID_LEVEL, CONSUL_ORIGIN_LEVEL, HOLDERS_LEVEL,
+        INITIAL_TOKEN_LEVEL, JOIN_TOKENS_LEVEL, PEERING_LEVEL, PREPARED_QUERY_LEVEL,
+        SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL,
     },
     msgpack::{self, DecodeError},
     state::{
-        State,
+        AccessDefaults, State,
         catalog::feature_level::{check_feature_level, service_feature_level},
         watch::{Change, ChangedTopics},
     },
@@ -117,6 +118,8 @@ pub enum Command {
     /// Update and remove the records of the Kubernetes Gateway API.
     GatewayRecords(Box<RecordChanges>),
     SetSecurityProfile(SecuritySettings),
+    /// Record the default policies of the servers, or of the primary datacenter.
+    SetAccessDefaults(AccessDefaults),
     /// Record or revoke the holders of mesh certificates.
     Holder(Box<HolderCommand>),
     /// Change join tokens, and the ACL tokens of the agents that used them.
@@ -260,6 +263,7 @@ impl Command {
     /// Returns the feature level that every server must have before this command is proposed.
     pub fn feature_level(&self) -> u32 {
         match self {
+            Self::Acl(AclCommand::CreateInitialToken { .. }) => INITIAL_TOKEN_LEVEL,
             Self::Acl(_) => ACL_AND_CLUSTER_ID_LEVEL,
             Self::Claim(command) => command.feature_level(),
             // An older server would run the query on its own catalog.
@@ -271,6 +275,7 @@ impl Command {
             Self::Peering(_) => PEERING_LEVEL,
             Self::PreparedQuery(_) => PREPARED_QUERY_LEVEL,
             Self::SetSecurityProfile(_) => SECURITY_PROFILE_LEVEL,
+            Self::SetAccessDefaults(_) => ACCESS_DEFAULTS_LEVEL,
             Self::Holder(_) => HOLDERS_LEVEL,
             Self::Join(_) => JOIN_TOKENS_LEVEL,
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
@@ -355,6 +360,9 @@ pub fn apply(
         Command::Acl(command) => acl::apply(state, change, command),
         Command::Claim(command) => claim::apply(state, change, command),
         Command::Cluster(command) => cluster::apply(state, change, &command),
+        Command::SetAccessDefaults(defaults) => {
+            cluster::set_access_defaults(state, change, defaults)
+        }
         Command::SetSecurityProfile(settings) => {
             cluster::set_security_profile(state, change, settings)
         }

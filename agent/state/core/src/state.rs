@@ -43,7 +43,7 @@ pub use attached_route::AttachedRoutes;
 pub use catalog::{Catalog, Instance, IpAddresses};
 pub use certificate_authority::CertificateAuthority;
 pub use claim::Claims;
-pub use cluster::Cluster;
+pub use cluster::{AccessDefaults, Cluster, ServerDefaults};
 pub use config_entry::ConfigEntries;
 pub use coordinate::Coordinates;
 pub use folded::Folded;

@@ -12,7 +12,6 @@ use lictor_api::{
         catalog::{NodeService, ServiceKind},
         config_entry::{GLOBAL, ProxyDefaults, ServiceDefaults},
         kubernetes::PodSettings,
-        security::Rule,
     },
 };
 use lictor_core::state::{State, service_route::StoredRoute};
@@ -126,7 +125,7 @@ fn is_transparent(proxy: &NodeService) -> bool {
 /// precedence over `proxy-defaults`.
 pub(crate) fn is_permissive(state: &State, service: &str) -> bool {
     let entries = &state.config_entries;
-    if state.cluster.security.enforces(Rule::PermissiveMode) && !permissive::is_allowed(entries) {
+    if !permissive::is_allowed(entries) {
         return false;
     }
     let own = entries.find::<ServiceDefaults>(service).map(|entry| &entry.mutual_tls_mode);

@@ -373,7 +373,7 @@ fn compile_inbound_rules(
     }
     let handling =
         RequestHandling::compile(entries, topics, service, registration.as_deref(), &upstreams);
-    (policy, handling.with_profile(state))
+    (policy, handling)
 }
 
 fn proxy_locality(state: &State, subject: Subject<'_>, node: Option<&str>) -> Option<Locality> {

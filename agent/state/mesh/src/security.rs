@@ -2,8 +2,6 @@
 //!
 //! INVARIANT: `service:write` on a service changes only the calls that were addressed to it, and
 //! grants no access that the service lacks.
-//!
-//! The checks run in both profiles. Each violation says whether the profile enforces its rule.
 
 mod direct_addresses;
 mod entries;
@@ -107,6 +105,6 @@ fn check_mesh_gateway(state: &State, instance: &NodeService) -> Option<Violation
     (instance.kind == ServiceKind::MeshGateway && !settings.lists_mesh_gateway(name)).then(|| {
         let problem =
             format!("the mesh gateway {name:?} is not listed, so its token needs 'mesh:write'");
-        settings.violation(Rule::MeshGateways, name, problem)
+        Rule::MeshGateways.violation(name, problem)
     })
 }

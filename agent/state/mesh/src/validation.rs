@@ -31,7 +31,7 @@ use lictor_validation::{check_sidecar_settings, check_source};
 pub use self::{
     gateway_targets::ignored_by_gateway,
     mistakes::write_warning,
-    restrictions::{lost_proxy_restrictions, lost_restrictions, needs_current_sidecars},
+    restrictions::{lost_proxy_restrictions, lost_restrictions},
     stored::{EntryFault, check_stored_entry, review_stored_entry},
     unknown_datacenters::unknown_datacenters,
     warnings::unapplied_settings,

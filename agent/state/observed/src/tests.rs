@@ -340,7 +340,9 @@ proptest! {
 #[test]
 fn plaintext_calls_need_a_change_only_while_they_work() {
     let mode = |mode| json!({"Kind": "service-defaults", "Name": "db", "MutualTLSMode": mode});
-    let mut state = state_with([mode("permissive"), intentions("db", [action("evil", "deny")])]);
+    let mesh = json!({"Kind": "mesh", "AllowEnablingPermissiveMutualTLS": true});
+    let mut state =
+        state_with([mesh, mode("permissive"), intentions("db", [action("evil", "deny")])]);
     let meta = json!({"k8s-namespace": "shop", "pod-name": "web-7d4b9c6f5-x2x7k"});
     register_on(&mut state, "web", json!({"ID": "web", "Service": "web", "Meta": meta}));
     let pairs = ["evil", "shop/job", "shop/web", "web"]

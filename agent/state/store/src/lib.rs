@@ -31,6 +31,12 @@ pub struct Store {
 }
 
 impl Store {
+    /// Reads a small value from the current state. Unlike [`Self::snapshot`], this writes to no
+    /// memory that other threads use.
+    pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        read(&self.current.load())
+    }
+
     /// Returns the current state. This is cheap. Take one snapshot per response, so that all its
     /// reads are consistent.
     pub fn snapshot(&self) -> Arc<State> {

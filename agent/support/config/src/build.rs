@@ -188,7 +188,7 @@ pub fn build_with_templates(
         check_output: checks::output(&source)?,
         check_dialing: checks::dialing(&source)?,
         connect: mesh::connect(&source, &auto_encrypt, &acl, &mut warnings)?,
-        security: security::build(&source.security, server, &acl, &mut warnings)?,
+        security: security::build(&source.security, server, &mut warnings)?,
         audit: audit::build(&source, &mut warnings)?,
         kubernetes: mesh::kubernetes(source.kubernetes.as_ref(), &acl)?,
         acl,

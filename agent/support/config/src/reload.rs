@@ -153,6 +153,7 @@ fn blocks(old: &RuntimeConfig, new: &mut RuntimeConfig, keys: &mut Keys) {
             ca_encryption_key_file: "connect.ca_encryption_key_file",
             ca: "connect.ca_config",
             bootstrap_entries: "config_entries.bootstrap",
+            allows_bootstrap_overrides: "connect.allow_bootstrap_overrides",
         }
         elsewhere { default_allow, is_default_explicit, }
     }

@@ -24,7 +24,6 @@ use lictor_api::{
         catalog::Locality,
         config_entry::ConfigEntry,
         connect::BuiltinCaConfig,
-        security::SecuritySettings,
     },
     watch::Plan,
 };
@@ -138,8 +137,8 @@ pub struct RuntimeConfig {
     pub acl: Acl,
     /// Service mesh settings. `key: connect, default_intention_policy`
     pub connect: Connect,
-    /// The profile that this server stores as the leader. `key: security`
-    pub security: Option<SecuritySettings>,
+    /// The exceptions to the security rules. `key: security`
+    pub security: Security,
     /// `key: audit`
     pub audit: Audit,
     /// TLS for server RPC, HTTPS and gRPC. `key: tls` and its legacy aliases
@@ -340,6 +339,19 @@ pub struct Connect {
     pub is_default_explicit: bool,
     /// Config entries to create if they do not exist. `key: config_entries.bootstrap`
     pub bootstrap_entries: Vec<ConfigEntry>,
+    /// Whether this agent's Envoys get static listeners and clusters.
+    /// `key: connect.allow_bootstrap_overrides`
+    pub allows_bootstrap_overrides: bool,
+}
+
+/// A server's exceptions to the security rules.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Security {
+    /// The list that this server stores as the leader. `None` keeps the stored one.
+    /// `key: security.mesh_gateways`
+    pub mesh_gateways: Option<std::collections::BTreeSet<String>>,
+    /// Whether keys and replicated data may travel without TLS. `key: security.allow_plaintext`
+    pub allows_plaintext: bool,
 }
 
 /// Settings of the Kubernetes integration.

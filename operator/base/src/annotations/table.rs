@@ -103,6 +103,9 @@ pub const PODS: &[Annotation] = &[
          `max_request_headers_kb` and the `tracing_*` keys have an effect"),
     pod_annotation("consul-envoy-proxy-concurrency", "4", "one per CPU, up to 2",
         "number of sidecar worker threads"),
+    pod_annotation("inbound-port-ranges", "4369,9100-9200", "",
+        "further ports that mesh callers may reach, for applications that [choose their \
+         ports](inject.md#pods-with-several-ports) at run time"),
     pod_annotation("probe-localhost", "true", "false",
         "whether kubelet's probes and hooks go through the sidecar, for applications that listen \
          on 127.0.0.1"),

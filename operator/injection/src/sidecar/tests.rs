@@ -5,12 +5,13 @@ use lictor_operator_base::annotations::table::PODS;
 use super::*;
 
 /// Annotations that only registration or validation reads.
-const NON_CONTAINER_ANNOTATIONS: [&str; 9] = [
+const NON_CONTAINER_ANNOTATIONS: [&str; 10] = [
     "connect-inject",
     "connect-service",
     "connect-service-port",
     "connect-service-default-port",
     "connect-service-upstreams",
+    "inbound-port-ranges",
     "kubernetes-service",
     "service-tags",
     "service-meta-*",

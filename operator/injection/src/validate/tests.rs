@@ -122,6 +122,14 @@ fn rejects_reserved_and_invalid_meta_keys() {
 }
 
 #[test]
+fn port_ranges_must_ascend() {
+    assert_accepted("inbound-port-ranges", "4369, 9100-9200,1-65535");
+    for invalid in ["9200-9100", "0-5", "1-65536", "http", "1,,2", "1-2-3", &["1"; 65].join(",")] {
+        assert_rejected("inbound-port-ranges", invalid, "ports or ascending ranges");
+    }
+}
+
+#[test]
 fn proxy_config_must_be_json_object() {
     assert_accepted("proxy-config-map", r#"{"local_connect_timeout_ms": 1}"#);
     assert_rejected("proxy-config-map", "local_connect_timeout_ms: 1", "not a JSON object");

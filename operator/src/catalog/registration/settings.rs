@@ -5,7 +5,11 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
 use lictor_api::types::kubernetes::PodSettings;
-use lictor_operator_base::{annotations, contract::SERVICE_PORT, pod};
+use lictor_operator_base::{
+    annotations,
+    contract::{INBOUND_PORT_RANGES, SERVICE_PORT},
+    pod,
+};
 
 use crate::catalog::exposure::auxiliary_ports;
 
@@ -42,6 +46,9 @@ pub(super) fn pod_settings(
         own_ports: own_ports.difference(&foreign_ports).copied().take(MAX_SERVICE_PORTS).collect(),
         auxiliary_ports: auxiliary_ports(pod).into_iter().take(MAX_SERVICE_PORTS).collect(),
         foreign_ports: foreign_ports.into_iter().collect(),
+        // The webhook rejects an invalid value, and a later edit to one opens no port.
+        port_ranges: annotations::port_ranges(pod.annotations(), INBOUND_PORT_RANGES)
+            .unwrap_or_default(),
     }
 }
 

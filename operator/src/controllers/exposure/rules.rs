@@ -15,8 +15,6 @@ pub(in crate::controllers) struct MeshSecurityRules {
     is_permissive_by_service: BTreeMap<String, bool>,
     is_permissive_by_default: bool,
     mesh_allows_permissive: bool,
-    /// Whether the servers enforce the rule `permissive-mode`.
-    pub(in crate::controllers) requires_permission: bool,
 }
 
 impl MeshSecurityRules {
@@ -40,15 +38,8 @@ impl MeshSecurityRules {
         }
     }
 
-    /// Returns whether an entry has permissive mode although the `mesh` entry does not allow it.
-    pub(in crate::controllers) fn lacks_permission(&self) -> bool {
-        !self.mesh_allows_permissive
-            && (self.is_permissive_by_default
-                || self.is_permissive_by_service.values().any(|it| *it))
-    }
-
     pub(super) fn is_permissive(&self, service: &str) -> bool {
-        if self.requires_permission && !self.mesh_allows_permissive {
+        if !self.mesh_allows_permissive {
             return false;
         }
         self.is_permissive_by_service.get(service).copied().unwrap_or(self.is_permissive_by_default)

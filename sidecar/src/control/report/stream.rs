@@ -5,10 +5,7 @@
 
 use std::{mem, time::Duration};
 
-use lictor_api::traffic::{
-    MAX_UNDECLARED_PORTS,
-    v1::{Reporter, Series, TrafficReport},
-};
+use lictor_api::traffic::v1::{Reporter, Series, TrafficReport};
 use lictor_runtime::Backoff;
 use lictor_sidecar_base::target::Bind;
 use tokio::{
@@ -36,8 +33,6 @@ pub(super) struct ReportSender<'a> {
     sequence: u64,
     /// The unacknowledged report, and the time that its ages refer to.
     in_flight: Option<(TrafficReport, Instant)>,
-    /// The undeclared ports of all reports, most recent first.
-    reported_ports: Vec<u32>,
 }
 
 /// The reasons for the next report. No report is due if none is set.
@@ -53,15 +48,7 @@ struct Triggers {
 impl<'a> ReportSender<'a> {
     pub(super) fn new(state: &'a State) -> Self {
         let (status, schedule) = (StatusTracker::new(state), Schedule::new());
-        Self {
-            state,
-            status,
-            schedule,
-            has_problems: false,
-            sequence: 0,
-            in_flight: None,
-            reported_ports: Vec::new(),
-        }
+        Self { state, status, schedule, has_problems: false, sequence: 0, in_flight: None }
     }
 
     /// Opens a stream, and sends reports until it fails. Each acknowledgment resets `backoff`.
@@ -132,32 +119,8 @@ impl<'a> ReportSender<'a> {
         };
         self.sequence += 1;
         let (sequence, lookups) = (self.sequence, Vec::new());
-        let undeclared_ports = self.take_undeclared_ports(is_new_stream);
-        let report = TrafficReport {
-            sequence,
-            round,
-            series,
-            status,
-            lookups,
-            public_port,
-            undeclared_ports,
-        };
+        let report = TrafficReport { sequence, round, series, status, lookups, public_port };
         self.in_flight = Some((report, Instant::now()));
-    }
-
-    /// A new stream repeats the earlier ports, because a restarted server has lost them and their
-    /// connections may still be open.
-    fn take_undeclared_ports(&mut self, is_new_stream: bool) -> Vec<u32> {
-        let new = self.state.traffic.take_undeclared_ports();
-        let snapshot = self.state.snapshot.borrow();
-        let pod = snapshot.proxy.as_ref().and_then(|proxy| proxy.pod.as_ref());
-        let declared = pod.and_then(|pod| pod.declared_ports.as_ref());
-        self.reported_ports.retain(|port| {
-            !new.contains(port) && declared.is_none_or(|it| !it.ports.contains(port))
-        });
-        self.reported_ports.splice(..0, new.iter().copied());
-        self.reported_ports.truncate(MAX_UNDECLARED_PORTS);
-        if is_new_stream { self.reported_ports.clone() } else { new }
     }
 
     /// Sends the unacknowledged report, if any. Returns the deadline for its acknowledgment.

@@ -69,6 +69,9 @@ struct FilterConfig {
     include_peer_certificate: bool,
     metadata_context_namespaces: Vec<String>,
     with_request_body: Option<BodySettings>,
+    /// [`failure_mode_allow`] reads it, also from arguments that are invalid otherwise.
+    #[serde(rename = "FailureModeAllow")]
+    _failure_mode_allow: bool,
     /// Harmless, because it only names Envoy's metrics.
     #[serde(rename = "StatPrefix")]
     _stat_prefix: String,
@@ -186,15 +189,14 @@ impl ExtAuthz {
                 .to_owned());
             }
         };
-        // COMPAT: `Required` also decides whether traffic passes while the service fails.
-        parsed.settings.allow_on_error = !extension.required;
+        parsed.settings.allow_on_error = failure_mode_allow(extension) == Some(true);
         parsed.settings.status_on_error = config.status_on_error;
         parsed.settings.request_body = config.with_request_body.unwrap_or_default().convert()?;
         Ok(parsed)
     }
 
-    /// Rejects a body limit above the maximum. This is not part of [`Self::parse`], because
-    /// sidecars would skip a stored optional extension that fails there. They lower its limit.
+    /// Rejects a body limit above the maximum. This is not part of [`Self::parse`], because a
+    /// stored extension that fails there would deny all traffic. Sidecars lower its limit.
     pub(super) fn check_body_limit(&self) -> Result<(), String> {
         match self.settings.request_body {
             Some(body) if body.max_bytes > MAX_AUTHORIZATION_BODY_BYTES => Err(format!(
@@ -205,6 +207,24 @@ impl ExtAuthz {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the argument `Config.FailureModeAllow`. Only with it does traffic pass while the
+/// authorization service fails. In Consul, omitting `Required` has that effect too.
+pub fn failure_mode_allow(extension: &EnvoyExtension) -> Option<bool> {
+    #[derive(Default, Deserialize)]
+    #[serde(rename_all = "PascalCase", default)]
+    struct Arguments {
+        config: Config,
+    }
+    #[derive(Default, Deserialize)]
+    #[serde(rename_all = "PascalCase", default)]
+    struct Config {
+        failure_mode_allow: Option<bool>,
+    }
+    let document = Value::Object(extension.arguments.clone());
+    let arguments: Arguments = wire::from_document(document, &mut Findings::default()).ok()?;
+    arguments.config.failure_mode_allow.filter(|_| extension.name == EXT_AUTHZ)
 }
 
 impl BodySettings {

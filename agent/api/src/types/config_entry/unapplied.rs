@@ -117,7 +117,7 @@ impl ConfigEntry {
 
     /// Rejects an Envoy extension that is marked `Required` and that sidecars cannot run. Such
     /// extensions often authorize requests, so a warning would not be enough. Also rejects an
-    /// optional `ext-authz` extension whose body limit is too high.
+    /// optional `ext-authz` extension that is invalid, because it would deny all traffic.
     ///
     /// This is not part of [`Self::read`], because entries that are already stored must still be
     /// read and deleted.
@@ -127,9 +127,14 @@ impl ConfigEntry {
     pub fn check_required_extensions(&self) -> Result<(), InvalidEntry> {
         let numbered = extensions(self).iter().enumerate();
         for (position, extension) in numbered.clone() {
-            if let Ok(Err(error)) = ExtAuthz::parse(extension).map(|it| it.check_body_limit()) {
-                return Err(InvalidEntry::Rule(format!("EnvoyExtensions[{position}].{error}")));
-            }
+            let problem = match ExtAuthz::parse(extension).map(|parsed| parsed.check_body_limit()) {
+                Ok(Err(error)) => format!(".{error}"),
+                Err(error) if extension.name == EXT_AUTHZ && !extension.required => {
+                    format!(" ({EXT_AUTHZ:?}) cannot be applied: {error}")
+                }
+                _ => continue,
+            };
+            return Err(InvalidEntry::Rule(format!("EnvoyExtensions[{position}]{problem}")));
         }
         for (position, extension) in numbered.filter(|(_, extension)| extension.required) {
             let problem = if extension.name == EXT_AUTHZ {

@@ -11,6 +11,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use lictor_api::default_policy::AclMode;
 use lictor_config::{RuntimeConfig, runtime::DownPolicy};
 use lictor_core::state::{
     State, Topic, WatchSet,
@@ -87,6 +88,9 @@ struct CachedToken {
     encoded: Bytes,
     /// The index of the primary's ACL data at the lookup.
     index: u64,
+    /// The ACL mode for which `known` was compiled.
+    mode: AclMode,
+    version: Option<u64>,
     used_at: Instant,
 }
 
@@ -121,9 +125,10 @@ impl GlobalTokens {
     }
 
     /// Returns whether the replicated tokens are newer than the lookup. A token that they lack has
-    /// then been deleted, possibly before replication saw it.
+    /// then been deleted, possibly before replication saw it. A stricter ACL mode outdates it too.
     fn is_superseded(&self, token: &CachedToken, state: &State) -> bool {
         self.replicates_tokens && state.replication.acls.index > token.index
+            || token.mode < state.cluster.acl_mode()
     }
 
     fn read_cached<T>(&self, hash: &SecretHash, read: fn(&CachedToken) -> T) -> Option<T> {
@@ -140,6 +145,10 @@ impl GlobalTokens {
 
     pub(super) fn cached_token(&self, hash: &SecretHash) -> Option<Arc<StoredToken>> {
         self.read_cached(hash, |token| token.stored.clone())?
+    }
+
+    pub(super) fn cached_version(&self, hash: &SecretHash) -> Option<u64> {
+        self.read_cached(hash, |token| token.version)?
     }
 
     pub(super) fn cached_encoding(&self, hash: &SecretHash) -> Option<Bytes> {
@@ -206,13 +215,16 @@ impl GlobalTokens {
         let token = match encoded {
             Some(encoded) => {
                 let state = State::from_snapshot(&encoded).ok()?;
+                let mode = self.compiler.mode_in(&self.store);
                 let (known, index) =
-                    (self.compiler.compile(&state, hash), state.topic_index(&Topic::Acl));
+                    (self.compiler.compile(&state, hash, mode), state.topic_index(&Topic::Acl));
                 Some(CachedToken {
                     known,
                     stored: super::stored(&state, hash),
                     encoded,
                     index,
+                    mode,
+                    version: super::permissions_version(&state, hash),
                     used_at: Instant::now(),
                 })
             }

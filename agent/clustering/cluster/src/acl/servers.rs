@@ -9,10 +9,12 @@
 //!
 //! INVARIANT: while servers are reachable, no result is used past its TTL.
 
+mod changes;
+
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwapOption;
-use lictor_api::error::chain;
+use lictor_api::{default_policy::AclMode, error::chain};
 use lictor_config::{RuntimeConfig, runtime::DownPolicy};
 use lictor_core::{
     acl::{Caller, Principal},
@@ -21,10 +23,11 @@ use lictor_core::{
 use lictor_runtime::Tasks;
 use parking_lot::Mutex;
 use tokio::{
-    sync::Mutex as AsyncMutex,
+    sync::{Mutex as AsyncMutex, Notify},
     time::{Instant, timeout},
 };
 
+use self::changes::ClusterMode;
 use super::{AclError, FULL_PERMISSIONS, PermissionCompiler, ResolvedToken};
 use crate::forward::{ForwardError, Forwarder};
 
@@ -45,6 +48,9 @@ pub struct Servers {
     down_policy: DownPolicy,
     tasks: Tasks,
     entries: Mutex<HashMap<SecretHash, Arc<TokenEntry>>>,
+    cluster_mode: ClusterMode,
+    /// Notified when the cache gets a version of a token that the servers do not watch yet.
+    added: Notify,
 }
 
 /// The cache entry for one token.
@@ -65,6 +71,8 @@ struct Resolution {
     /// The time at which the cached result expires. Later requests must wait until the token has
     /// been fetched again.
     until: Instant,
+    /// The ACL mode at the time of the lookup.
+    mode: AclMode,
 }
 
 /// A failure to fetch a token from the servers.
@@ -88,7 +96,14 @@ impl Servers {
             down_policy: acl.down_policy,
             tasks,
             entries: Mutex::default(),
+            cluster_mode: ClusterMode::load(config.data_dir.as_deref()),
+            added: Notify::new(),
         })
+    }
+
+    /// Returns the stricter of this agent's ACL mode and the last known one of the cluster.
+    pub(super) fn mode(&self) -> AclMode {
+        self.compiler.configured_mode.max(self.cluster_mode.get())
     }
 
     /// Returns the last result for a token regardless of its age, or `None` if the token is not
@@ -102,14 +117,15 @@ impl Servers {
     /// Resolves a token. Waits for a server if the cached result has expired.
     pub(super) async fn caller(self: &Arc<Self>, hash: &SecretHash) -> Result<Caller, AclError> {
         let entry = self.entry(hash);
-        if let Some(resolution) = entry.unexpired_result() {
+        let usable = || entry.unexpired_result().filter(|known| known.mode >= self.mode());
+        if let Some(resolution) = usable() {
             if resolution.refresh_at <= Instant::now() {
                 self.refresh_in_background(*hash, entry.clone());
             }
             return resolution.caller();
         }
         let _guard = entry.fetch_lock.lock().await;
-        match entry.unexpired_result() {
+        match usable() {
             Some(resolution) => resolution.caller(),
             None => self.resolve(hash, &entry).await.caller(),
         }
@@ -154,12 +170,13 @@ impl Servers {
 
     /// Resolves a token through a server and caches the result.
     async fn resolve(&self, hash: &SecretHash, entry: &TokenEntry) -> Arc<Resolution> {
-        let last =
-            entry.resolution.load_full().and_then(|resolution| resolution.known.clone().ok());
+        let (mode, last) = (self.mode(), entry.resolution.load_full());
+        let last = last.filter(|last| last.mode >= mode).and_then(|last| last.known.clone().ok());
+        let last_version = last.as_ref().map(|last| last.version);
         let limit = if last.is_some() { REFRESH_TIMEOUT } else { FIRST_FETCH_TIMEOUT };
         let fetched = timeout(limit, self.fetch(hash)).await.unwrap_or(Err(FetchError::Timeout));
         let (known, refresh_after, lifetime) = match fetched {
-            Ok(Some(state)) => match self.compiler.compile(&state, hash) {
+            Ok(Some(state)) => match self.compiler.compile(&state, hash, mode) {
                 Ok(known) if self.down_policy == DownPolicy::AsyncCache => {
                     (Ok(known), self.ttl / 2, self.ttl)
                 }
@@ -174,17 +191,22 @@ impl Servers {
                     }
                     (DownPolicy::Allow, _) => {
                         let caller = Caller::new(Principal::Anonymous, FULL_PERMISSIONS.clone());
-                        (Ok(ResolvedToken { caller, expires: None }), REJECTION_TTL, REJECTION_TTL)
+                        let known = ResolvedToken { caller, expires: None, version: 0 };
+                        (Ok(known), REJECTION_TTL, REJECTION_TTL)
                     }
                     _ => (Err(AclError::NoServers), REJECTION_TTL, REJECTION_TTL),
                 }
             }
         };
         let now = Instant::now();
+        let is_new = known.as_ref().is_ok_and(|known| Some(known.version) != last_version);
         let resolution =
-            Resolution { known, refresh_at: now + refresh_after, until: now + lifetime };
+            Resolution { known, refresh_at: now + refresh_after, until: now + lifetime, mode };
         let resolution = Arc::new(resolution);
         entry.resolution.store(Some(resolution.clone()));
+        if is_new {
+            self.added.notify_one();
+        }
         resolution
     }
 

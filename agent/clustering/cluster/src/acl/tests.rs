@@ -152,7 +152,7 @@ fn identical_policies_are_compiled_once() {
         holders.push(cluster.caller(Some(&format!("node-{number}"))).unwrap().1);
     }
     assert!(holders.iter().all(|caller| caller.may(&write_key_access("app/x"))));
-    let tables = cluster.acl.compiler.as_ref().unwrap().policies.tables();
+    let tables = cluster.acl.compiler.policies.tables();
     let references: Vec<_> = tables.iter().map(std::sync::Weak::strong_count).collect();
     assert_eq!(references, [holders.len() + 1], "one table, held by the cache and each caller");
 }
@@ -351,24 +351,32 @@ fn anonymous_pod_can_only_read_catalog() {
 }
 
 #[test]
-fn strict_profile_limits_anonymous_pods_to_dns() {
-    use security::{Profile, SecuritySettings};
-
+fn anonymous_pods_may_only_query_dns() {
     let service = "web".into();
     let read = Access::read_service(&service);
     for is_kubernetes in [false, true] {
         let mut cluster = Cluster::new(DEFAULT_DENY_CONFIG);
-        cluster.acl.compiler.as_mut().unwrap().is_kubernetes = is_kubernetes;
-        for (profile, except, is_open) in [
-            (Profile::Consul, None, true),
-            (Profile::Strict, None, false),
-            (Profile::Strict, Some("anonymous-catalog".to_owned()), true),
-        ] {
-            let except = except.into_iter().collect();
-            let settings = SecuritySettings { profile, except, ..SecuritySettings::default() };
-            cluster.apply_any(Command::SetSecurityProfile(settings));
-            assert_eq!(cluster.acl.dns_caller().unwrap().may(&read), is_kubernetes);
-            assert_eq!(cluster.may(None, &read), is_kubernetes && is_open, "{profile}");
+        cluster.acl.compiler.is_kubernetes = is_kubernetes;
+        assert_eq!(cluster.acl.dns_caller().unwrap().may(&read), is_kubernetes);
+        assert!(!cluster.may(None, &read));
+    }
+}
+
+#[test]
+fn server_applies_the_stricter_of_its_own_mode_and_the_clusters() {
+    use lictor_core::state::AccessDefaults;
+
+    let service = "web".into();
+    let read = Access::read_service(&service);
+    for own in ["{}", r#"{"enabled": true}"#, DEFAULT_DENY_CONFIG] {
+        let mut cluster = Cluster::new(own);
+        for primary in [AclMode::Allow, AclMode::Deny, AclMode::Disabled] {
+            let defaults = AccessDefaults { servers: None, primary: Some(primary) };
+            cluster.apply_any(Command::SetAccessDefaults(defaults));
+            let expected = config(own).acl.mode().max(primary);
+            assert_eq!(cluster.acl.mode(), expected);
+            assert_eq!(cluster.may(None, &read), expected != AclMode::Deny, "{own} {primary:?}");
+            assert_eq!(cluster.acl.dns_caller().is_none(), expected == AclMode::Disabled);
         }
     }
 }

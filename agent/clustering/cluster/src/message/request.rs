@@ -77,9 +77,10 @@ impl Peer {
         }
     }
 
-    /// Adds [`PLAINTEXT_HEADER`] to a request from this peer, unless the connection is local or has TLS.
-    pub fn mark_if_plaintext(self, is_tls: bool, headers: &mut HeaderMap) {
-        if !is_tls && self.ip().is_some_and(|ip| !ip.to_canonical().is_loopback()) {
+    /// Adds [`PLAINTEXT_HEADER`] to a request from this peer, unless the connection is private: it
+    /// has TLS, or it does not leave this machine.
+    pub fn mark_if_plaintext(self, is_private: bool, headers: &mut HeaderMap) {
+        if !is_private && self.ip().is_some_and(|ip| !ip.to_canonical().is_loopback()) {
             headers.insert(PLAINTEXT_NAME, HeaderValue::from_static("1"));
         }
     }

@@ -22,8 +22,7 @@ pub(super) async fn run(config: Config, accessor: &str, is_dry_run: bool) -> any
         report.iter().flat_map(|it| &it.proxies).map(move |it| describe(it, datacenter))
     }));
     let known = || reports.iter().filter_map(|it| it.1.as_ref());
-    let (has_certificates, revokes) =
-        (known().any(|it| it.has_certificates), known().any(|it| it.deletion_revokes));
+    let has_certificates = known().any(|report| report.has_certificates);
     let incomplete = reports
         .iter()
         .filter(|it| it.1.as_ref().is_none_or(|it| !it.unanswered_servers.is_empty()));
@@ -45,7 +44,7 @@ pub(super) async fn run(config: Config, accessor: &str, is_dry_run: bool) -> any
         if proxies.is_empty() {
             output::print_line("No connected proxy uses the token.");
         }
-        if has_certificates && revokes {
+        if has_certificates {
             output::print_line(
                 "The deletion would revoke its mesh certificates, and close their open connections.",
             );
@@ -63,12 +62,7 @@ pub(super) async fn run(config: Config, accessor: &str, is_dry_run: bool) -> any
                 "Warning: the proxies in {incomplete} are not all known"
             ));
         }
-        output::print_error_line(match revokes {
-            true => "The token's mesh certificates are revoked.".to_owned(),
-            false => format!(
-                "The token's mesh certificates stay valid. To revoke them, run: lictor connect ca revoke -accessor-id {accessor}"
-            ),
-        });
+        output::print_error_line("The token's mesh certificates are revoked.");
     }
     Ok(())
 }

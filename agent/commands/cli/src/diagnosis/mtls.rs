@@ -2,10 +2,7 @@
 
 use lictor_api::{
     client::Client,
-    types::{
-        config_entry::{MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS},
-        security::{Rule, SECURITY_PATH, SETTINGS_QUERY, SecurityReport, SecuritySettings},
-    },
+    types::config_entry::{MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS},
 };
 use serde::Deserialize;
 
@@ -23,8 +20,6 @@ pub struct MtlsModeSettings {
     service_defaults: Vec<ConfigEntryMtlsMode>,
     proxy_defaults: Vec<ConfigEntryMtlsMode>,
     mesh_forbids_permissive: bool,
-    /// The default settings if the token may not read them.
-    pub security: SecuritySettings,
 }
 
 #[derive(Debug, Deserialize)]
@@ -49,8 +44,7 @@ impl MtlsModeSettings {
         let path = |kind: &str| format!("/v1/config/{kind}");
         let (services, proxies) = (path(SERVICE_DEFAULTS), path(PROXY_DEFAULTS));
         let mesh = path(MESH);
-        let (report, mesh, services, proxies) = tokio::join!(
-            Box::pin(fetch::<SecurityReport>(client, SECURITY_PATH, SETTINGS_QUERY, "")),
+        let (mesh, services, proxies) = tokio::join!(
             Box::pin(fetch::<Vec<MeshPermission>>(client, &mesh, &[("stale", "")], "")),
             fetch::<Vec<ConfigEntryMtlsMode>>(client, &services, &[("stale", "")], ""),
             fetch::<Vec<ConfigEntryMtlsMode>>(client, &proxies, &[("stale", "")], ""),
@@ -62,14 +56,13 @@ impl MtlsModeSettings {
             proxy_defaults: proxies.unwrap_or_default(),
             mesh_forbids_permissive: mesh
                 .is_ok_and(|all| !all.iter().any(|it| it.allows_permissive)),
-            security: report.unwrap_or_default().settings,
         }
     }
 
     /// Returns whether `service` is in permissive mTLS mode. The mode in its `service-defaults`
     /// entry overrides the mode in `proxy-defaults`.
     pub fn is_permissive(&self, service: &str) -> bool {
-        if self.mesh_forbids_permissive && self.security.enforces(Rule::PermissiveMode) {
+        if self.mesh_forbids_permissive {
             return false;
         }
         let own = self.service_defaults.iter().filter(|it| it.name.eq_ignore_ascii_case(service));

@@ -97,7 +97,6 @@ pub(super) fn datacenter(command: &InitCommand, name: &str) -> anyhow::Result<St
     let mut generated = datacenter.server_files(&servers, &source.settings(), |config| {
         config["retry_join_wan"] = json!(wan);
         config["acl"]["enable_token_replication"] = true.into();
-        config["acl"]["enable_token_persistence"] = true.into();
         config["acl"]["tokens"]["replication"] = json!(replication);
     })?;
     generated.extend(datacenter.client_files(&clients)?);

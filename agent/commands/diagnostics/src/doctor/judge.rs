@@ -61,7 +61,7 @@ const JOIN_ERROR_ADVICE: [(JoinCause, &str); 5] = [
     (
         JoinCause::GossipKey,
         "use the same key on all agents; if this agent missed a lictor keyring rotation, set \
-         encrypt to the new key and remove serf/local.keyring from its data_dir",
+         encrypt to the new key and move serf/local.keyring out of its data_dir",
     ),
     (
         JoinCause::OtherDatacenter,

@@ -1,13 +1,10 @@
-//! The checks of `lictor doctor` for the security profile.
+//! The checks of `lictor doctor` for the security rules.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use lictor_api::{
-    GoDuration,
     client::Client,
-    types::security::{
-        ALL_PARAMETER, Rule, SECURITY_PATH, SecurityReport, SecuritySettings, Violation,
-    },
+    types::security::{ALL_PARAMETER, Rule, SECURITY_PATH, SecurityReport, Violation},
 };
 
 use super::application_ports;
@@ -45,15 +42,11 @@ pub(super) async fn review(client: &Client) -> DiagnosisReport {
         match fetch_evidence::<SecurityReport>(client, SECURITY_PATH, &[(ALL_PARAMETER, "")]).await
         {
             Ok(Some(Visible { value: report, is_filtered })) => {
-                let observed = GoDuration(Duration::from_secs(report.observed_seconds));
-                let period = format!(
-                    "the review covers stored records, and the requests of the last {observed}"
-                );
-                let mut findings = vec![profile(&report.settings), Finding::ok(SUBJECT, period)];
+                let mut findings = exceptions(&report);
                 findings.extend(list(&report, usize::MAX));
                 findings.extend(report.unanswered_servers.iter().map(|name| {
                     unknown(
-                        format!("the server {name} has not sent its recent requests"),
+                        format!("the server {name} has not sent its findings"),
                         "check that it runs, and has this version",
                     )
                 }));
@@ -67,27 +60,33 @@ pub(super) async fn review(client: &Client) -> DiagnosisReport {
                 findings
             }
             Ok(None) => vec![unknown(
-                "the agent or its server has no security profile".into(),
-                "upgrade both",
+                "the agent has no security report".into(),
+                "point -http-addr at a lictor agent",
             )],
             Err(error) => vec![Finding::unknown(SUBJECT, &error)],
         };
-    DiagnosisReport::new(findings, |verdict, text| {
-        match verdict {
-        Verdict::Ok => "No stored record or recent request in this datacenter breaks a rule of the strict profile.".to_owned(),
-        Verdict::Warning => "Review these findings; docs/operations/teams.md has the rules.".to_owned(),
+    DiagnosisReport::new(findings, |verdict, text| match verdict {
+        Verdict::Ok => "No stored record in this datacenter breaks a security rule.".to_owned(),
+        Verdict::Warning => {
+            "Review these findings; docs/operations/teams.md has the rules.".to_owned()
+        }
         Verdict::Unknown => format!("The list is incomplete: {text}"),
         Verdict::Broken => format!("Broken: {text}"),
-    }
     })
 }
 
-fn profile(settings: &SecuritySettings) -> Finding {
-    let mut text = format!("the profile is {}", settings.profile);
-    if settings.is_strict() && !settings.except.is_empty() {
-        text += &format!(", except {}", Vec::from_iter(settings.except.clone()).join(", "));
+fn exceptions(report: &SecurityReport) -> Vec<Finding> {
+    let mut texts = vec!["the stored records are checked against all security rules".to_owned()];
+    if !report.servers_allowing_plaintext.is_empty() {
+        let servers = report.servers_allowing_plaintext.join(", ");
+        texts.push(format!("security.allow_plaintext is set on {servers}"));
     }
-    Finding::ok(SUBJECT, text)
+    if !report.settings.mesh_gateways.is_empty() {
+        let names =
+            Vec::from_iter(report.settings.mesh_gateways.iter().map(String::as_str)).join(", ");
+        texts.push(format!("security.mesh_gateways lists {names}"));
+    }
+    texts.into_iter().map(|text| Finding::ok(SUBJECT, text)).collect()
 }
 
 fn list(report: &SecurityReport, limit: usize) -> Vec<Finding> {
@@ -97,9 +96,9 @@ fn list(report: &SecurityReport, limit: usize) -> Vec<Finding> {
     }));
     // Several servers or backends can have the same violation.
     let (mut violations, mut seen) = (Vec::from_iter(&report.violations), BTreeSet::new());
-    violations.sort_by_key(|it| it.age_seconds);
+    violations.sort_by_key(|found| !found.affects_traffic);
     violations.retain(|&it| seen.insert((&it.rule, &it.problem)));
-    findings.extend(violations.iter().take(limit).map(|it| describe(it, &report.settings)));
+    findings.extend(violations.iter().take(limit).map(|found| describe(found)));
     if violations.len() > limit {
         let text = format!("{} further violations are not listed", violations.len() - limit);
         findings.push(Finding::new(Verdict::Warning, SUBJECT, text, "run lictor doctor -security"));
@@ -113,26 +112,20 @@ fn list(report: &SecurityReport, limit: usize) -> Vec<Finding> {
     findings
 }
 
-fn describe(violation: &Violation, settings: &SecuritySettings) -> Finding {
-    let Violation { rule, problem, fix, is_enforced, affects_traffic, age_seconds, .. } = violation;
-    let is_server_name = rule == Rule::ServerNames.name();
-    let (verdict, effect) = match (*is_enforced, *affects_traffic, age_seconds) {
-        (false, ..) if settings.except.contains(rule) => {
-            (Verdict::Ok, "allowed by security.except")
-        }
-        (true, true, _) => (Verdict::Broken, "calls are refused"),
-        (false, true, _) => (Verdict::Warning, "strict would refuse calls"),
-        (true, _, Some(_)) => (Verdict::Warning, "refused"),
-        (false, _, Some(_)) => (Verdict::Warning, "strict would refuse"),
-        (true, _, None) if is_server_name => (Verdict::Warning, "withheld from the certificate"),
-        (false, _, None) if is_server_name => (Verdict::Warning, "strict would withhold"),
-        (_, _, None) => (Verdict::Warning, "check the token"),
+fn describe(Violation { rule, problem, fix, affects_traffic, .. }: &Violation) -> Finding {
+    let effects = [
+        (Rule::ServerNames, "withheld from the certificate"),
+        (Rule::EnvoyBootstrap, "left out of Envoy's bootstrap"),
+        (Rule::PlaintextKeys, "keys are withheld"),
+    ];
+    let known = effects.into_iter().find(|(known, _)| known.name() == rule);
+    let (verdict, effect) = match known {
+        _ if *affects_traffic => (Verdict::Broken, "calls are refused"),
+        Some((_, effect)) => (Verdict::Warning, effect),
+        // Only some tokens may repeat the registration.
+        None => (Verdict::Warning, "check the token"),
     };
-    let age = age_seconds
-        .map(|it| format!(", {} ago", GoDuration(Duration::from_secs(it))))
-        .unwrap_or_default();
-    let fix = if verdict == Verdict::Ok { "" } else { fix };
-    Finding::new(verdict, SUBJECT, format!("{effect}: {problem} (rule {rule}{age})"), fix)
+    Finding::new(verdict, SUBJECT, format!("{effect}: {problem} (rule {rule})"), fix)
 }
 
 fn unknown(text: String, fix: &str) -> Finding {
@@ -162,12 +155,18 @@ mod tests {
     }
 
     #[test]
-    fn withheld_server_name_causes_a_warning() {
-        let settings = SecuritySettings::default();
-        for (is_enforced, effect) in [(false, "strict would withhold"), (true, "withheld from")] {
-            let found = settings.violation(Rule::ServerNames, "edge", String::new());
-            let finding = describe(&Violation { is_enforced, ..found }, &settings);
-            assert_eq!(finding.verdict, Verdict::Warning);
+    fn only_refused_calls_are_broken() {
+        for (found, verdict, effect) in [
+            (Rule::ServerNames.violation("edge", String::new()), Verdict::Warning, "withheld from"),
+            (Rule::MeshGateways.violation("edge", String::new()), Verdict::Warning, "check the"),
+            (
+                Rule::TrustedProxies.traffic_violation("edge", String::new()),
+                Verdict::Broken,
+                "calls",
+            ),
+        ] {
+            let finding = describe(&found);
+            assert_eq!(finding.verdict, verdict);
             assert!(finding.text.starts_with(effect), "{finding:?}");
         }
     }

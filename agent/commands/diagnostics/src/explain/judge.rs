@@ -161,7 +161,6 @@ fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
     findings.push(share.limit_severity(health));
     findings.extend(authorization::authorization_findings(facts));
     findings.extend(pods::open_ports_finding(facts));
-    findings.extend(pods::port_rule_findings(facts));
     let certificates = connection::certificate_findings(facts).into_iter();
     // An expired root certificate affects all targets.
     findings.extend(certificates.map(|finding| match finding.subject {

@@ -2,10 +2,7 @@
 
 use lictor_api::{
     contract::META_POD_UID,
-    types::{
-        health::CheckServiceNode, kubernetes::PodSettings, security::Rule,
-        traffic::is_unidentified_caller,
-    },
+    types::{health::CheckServiceNode, kubernetes::PodSettings, traffic::is_unidentified_caller},
 };
 
 use super::{
@@ -59,38 +56,14 @@ pub(super) fn open_ports_finding(facts: &ExplainFacts) -> Option<Finding> {
     })
 }
 
-/// Describes the strict rules for the destination's ports. The catalog shows neither the caller's
-/// port nor the address on which the application listens.
-pub(super) fn port_rule_findings(facts: &ExplainFacts) -> Vec<Finding> {
-    let (name, security) = (&facts.destination.name, &facts.mtls.security);
-    let mut findings = Vec::new();
-    if security.enforces(Rule::DeclaredPorts) && pod_proxies(&facts.destination).next().is_some() {
-        let text =
-            format!("mesh calls reach only the declared ports of {name} (rule declared-ports)");
-        findings.push(Finding::ok("ports", text));
-    }
-    let port = pod_proxies(&facts.destination).find_map(|row| {
-        let default_port = row.service.proxy.local_service_port;
-        PodSettings::of(&row.service)?.service_only_ports(default_port).pop_first()
-    });
-    if let Some(port) = port.filter(|_| security.enforces(Rule::LoopbackPorts)) {
-        let text = format!(
-            "calls to port {port} of {name} fail if it listens only on 127.0.0.1 (rule loopback-ports)"
-        );
-        findings.push(Finding::new(Verdict::Warning, "ports", text, Rule::LoopbackPorts.fix()));
-    }
-    findings
-}
-
-/// A transparent pod calls a denied destination without mTLS, which an open port accepts.
+/// A transparent pod calls a denied destination in permissive mode without mTLS, and is accepted.
 pub(super) fn bypass_denials(facts: &ExplainFacts, findings: &mut [Finding]) {
     // A caller with L7 permissions keeps its route through the mesh.
     let splits = facts.explanation().into_iter().flat_map(all_splits);
     let has_route =
         splits.filter_map(|it| it.decision.as_ref()).any(|it| it.allowed || !it.detail.is_empty());
     let is_transparent = pod_proxies(&facts.source).any(proxy_redirects_outbound_traffic);
-    let is_refused_by_caller = facts.mtls.security.enforces(Rule::PlaintextFallback)
-        && !facts.mtls.is_permissive(&facts.destination.name);
+    let is_refused_by_caller = !facts.mtls.is_permissive(&facts.destination.name);
     if has_route || !is_transparent || is_refused_by_caller || open_ports_finding(facts).is_none() {
         return;
     }

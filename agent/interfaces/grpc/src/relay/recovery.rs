@@ -61,7 +61,7 @@ impl Relay {
             && secret(credentials).is_some()
     }
 
-    /// A recording holds private keys. A client agent does not know the security profile, so it
+    /// A recording holds private keys. A client agent does not know `security.allow_plaintext`, so it
     /// never exchanges them over a plaintext connection.
     pub(crate) fn may_record(&self, credentials: &MetadataMap) -> bool {
         self.may_save(credentials) && !credentials.contains_key(PLAINTEXT_HEADER)

@@ -44,7 +44,10 @@ impl Replication {
             authority.current_ca().await.map_err(ca_status)?;
             let state = current_state(&self.agent, &self.server, Consistency::Default).await?;
             let ca = state.ca.as_ref().ok_or_else(|| ca_status(CaError::NotInitialized))?;
-            Ok(Response::new(roots_response(ca, state.topic_index(&Topic::Roots))))
+            Ok(Response::new(v1::RootsResponse {
+                acl_mode: self.agent.acl.mode().as_str().to_owned(),
+                ..roots_response(ca, state.topic_index(&Topic::Roots))
+            }))
         })
     }
 

@@ -2,11 +2,9 @@
 
 use std::time::SystemTime;
 
-use lictor_api::{
-    server::v1::replication_server::Replication as _,
-    types::security::{Profile, Rule, SecuritySettings},
-};
+use lictor_api::{default_policy::AclMode, server::v1::replication_server::Replication as _};
 use lictor_cluster::{forward::Forwarder, primary::Primary};
+use lictor_core::state::Cluster;
 use lictor_testing::tls::{Ca, DAY};
 use lictor_transport::{connections::Connections, servers::KnownServer, tls::InternalRpc};
 
@@ -31,15 +29,25 @@ fn assert_refused<T>(result: Result<T, Status>) {
 }
 
 #[tokio::test]
-async fn strict_server_without_verification_serves_only_loopback() {
+async fn server_without_verification_serves_only_loopback() {
     let ca = Ca::new();
-    let server = TestServer::start(&ca, |config| config.tls.verify_server_hostname = false).await;
+    let server = TestServer::start(&ca, |config| {
+        config.tls.verify_server_hostname = false;
+        (config.acl.enabled, config.acl.default_allow) = (true, false);
+        config.security.allows_plaintext = true;
+    })
+    .await;
     let agent = server.running.agent().clone();
+    let is_recorded = agent.store.wait_for(|state, topics| {
+        topics.add(Topic::Replication);
+        state.cluster.denies_by_default().then_some(())
+    });
+    timeout(Duration::from_secs(20), is_recorded).await.unwrap();
     let service = Replication::new(agent.clone(), agent.server().unwrap().clone());
     let watch = |address: &str| service.watch_endpoints(request(address, <_>::default()));
     let mut open = watch(REMOTE).await.unwrap().into_inner();
 
-    server.set_strict(&[]).await;
+    agent.forwarder.allow_plaintext(false);
     assert_refused(open.next().await.unwrap());
     assert_refused(watch(REMOTE).await);
     assert_refused(service.follow(request(REMOTE, <_>::default())).await);
@@ -47,17 +55,17 @@ async fn strict_server_without_verification_serves_only_loopback() {
     assert_refused(service.sign_intermediate(request(REMOTE, <_>::default())).await);
     drop(watch("127.0.0.1:8300").await.unwrap());
 
-    server.set_strict(&[Rule::VerifiedFederation]).await;
+    agent.forwarder.allow_plaintext(true);
     drop(watch(REMOTE).await.unwrap());
     server.stop().await;
 }
 
 #[tokio::test]
-async fn strict_secondary_needs_both_verification_settings() {
+async fn secondary_needs_both_verification_settings() {
     let ca = Ca::new();
     ca.issue("server", &["server.dc1.consul"], SystemTime::now() + DAY);
-    let consul = SecuritySettings::default();
-    let strict = SecuritySettings { profile: Profile::Strict, ..<_>::default() };
+    let (open, mut closed) = <(Cluster, Cluster)>::default();
+    closed.access_defaults.primary = Some(AclMode::Deny);
     for (incoming, hostname) in [(true, true), (true, false), (false, true)] {
         let config = ca.config("server", true, |config| {
             config.primary_datacenter = "main".to_owned();
@@ -67,7 +75,7 @@ async fn strict_secondary_needs_both_verification_settings() {
         let connections = Arc::new(Connections::new(Arc::new(InternalRpc::load(&config).unwrap())));
         let forwarder =
             Forwarder::new(connections, Arc::default(), "dc1".into(), "s1".into(), Duration::ZERO);
-        assert_eq!(federation::violation(&forwarder, &strict), None);
+        assert_eq!(federation::violation(&forwarder, &closed), None);
         forwarder.servers().replace(vec![KnownServer {
             datacenter: "main".to_owned(),
             name: "s2".to_owned(),
@@ -77,9 +85,9 @@ async fn strict_secondary_needs_both_verification_settings() {
             started: 1,
         }]);
         let is_verified = incoming && hostname;
-        assert_eq!(federation::violation(&forwarder, &consul).is_none(), is_verified);
+        assert_eq!(federation::violation(&forwarder, &closed).is_none(), is_verified);
         let primary = Primary::new(&config, Arc::new(forwarder), Arc::default()).unwrap();
-        assert_eq!(primary.is_refused(&strict), !is_verified);
-        assert!(!primary.is_refused(&consul));
+        assert_eq!(primary.is_refused(&closed), !is_verified);
+        assert!(!primary.is_refused(&open));
     }
 }

@@ -293,8 +293,8 @@ async fn client_agent_relays_the_streams_and_reports_of_a_gateway() {
 }
 
 #[tokio::test]
-async fn strict_profile_sends_no_inline_key_over_plaintext() {
-    let agent = super::rights::start_strict_agent().await;
+async fn sends_no_inline_key_over_plaintext() {
+    let agent = super::rights::start_agent_with_acls().await;
     agent.store_service_token("edge", "edge", false).await;
     register_on_node(agent.raft_server(), "other", "api-gateway", "edge").await;
     let mut request = watch_request("other", "edge");

@@ -11,7 +11,6 @@ use lictor_api::{
     types::{
         acl::{Link, Policy, ServiceIdentity, Token},
         prepared_query::{PreparedQuery, ServiceQuery},
-        security::{Profile, SecuritySettings},
     },
     upstream::PREPARED_QUERY,
 };
@@ -33,20 +32,6 @@ pub(super) async fn start_agent_with_acls() -> TestAgent {
         config.acl.default_allow = false;
     })
     .await
-}
-
-pub(super) async fn start_strict_agent() -> TestAgent {
-    let agent = TestAgent::start_with(|config| {
-        (config.acl.enabled, config.acl.default_allow) = (true, false);
-        config.security = Some(SecuritySettings { profile: Profile::Strict, ..<_>::default() });
-    })
-    .await;
-    let is_strict = agent.running.agent().store.wait_for(|state, topics| {
-        topics.add(lictor_core::state::Topic::Roots);
-        state.cluster.security.is_strict().then_some(())
-    });
-    timeout(Duration::from_secs(20), is_strict).await.unwrap();
-    agent
 }
 
 impl TestAgent {
@@ -334,7 +319,7 @@ fn status_code<T>(result: Result<T, Status>) -> Code {
 
 #[tokio::test]
 async fn ticket_allows_only_the_reports_of_its_proxy() {
-    let agent = start_strict_agent().await;
+    let agent = start_agent_with_acls().await;
     agent.register_web();
     agent.register(SECOND_WEB);
     agent.store_service_token("web-token", "web", false).await;

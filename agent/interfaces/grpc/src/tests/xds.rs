@@ -98,7 +98,8 @@ async fn stream_gets_only_the_key_of_a_service_that_its_token_may_write() {
         .service_leaf_certificate("web", token.as_deref(), 0, Duration::ZERO)
         .await
         .unwrap();
-    assert!(matches!(&resources[..], [only] if only.contains(&leaf.private_key_pem)));
+    assert!(matches!(&resources[..], [only] if only.contains("PRIVATE KEY")));
+    assert!(!resources[0].contains(&leaf.private_key_pem), "Envoy shares the service's key");
     agent.store_service_token("web-token", "db", true).await;
     assert_eq!(stream.next().await.unwrap_err().code(), Code::PermissionDenied);
     drop(stream);
@@ -107,7 +108,7 @@ async fn stream_gets_only_the_key_of_a_service_that_its_token_may_write() {
 
 #[tokio::test]
 async fn each_proxy_has_its_own_ticket_and_key() {
-    let agent = super::rights::start_strict_agent().await;
+    let agent = super::rights::start_agent_with_acls().await;
     agent.register_web();
     agent.register(r#"{"ID":"b","Name":"web","Port":8081,"Connect":{"SidecarService":{"Port":21001,"Check":{"TTL":"1h"}}}}"#);
     agent.store_service_token("web-token", "web", false).await;
@@ -147,8 +148,8 @@ async fn each_proxy_has_its_own_ticket_and_key() {
 }
 
 #[tokio::test]
-async fn strict_profile_sends_no_envoy_key_over_plaintext() {
-    let agent = super::rights::start_strict_agent().await;
+async fn sends_no_envoy_key_over_plaintext() {
+    let agent = super::rights::start_agent_with_acls().await;
     agent.register_web();
     agent.store_service_token("web-token", "web", false).await;
     let secrets = Subscription::new("web-sidecar-proxy", Kind::Secret, &["certificate"]);

@@ -6,12 +6,11 @@ use lictor_api::{
     types::{
         config_entry::ConfigEntry,
         rebuild::{INSTALLING_NOTE, synced_note},
-        security::{Profile, SecuritySettings},
     },
 };
 use lictor_core::{
     fsm::{Command, ConfigEntryCommand},
-    state::{Topic, heartbeat::placeholder},
+    state::heartbeat::placeholder,
 };
 use lictor_http::Peer;
 use lictor_runtime::accept::ConnectionLimiter;
@@ -146,40 +145,20 @@ async fn next_protected_ports(updates: &mut MeshUpdates) -> [Vec<u32>; 2] {
 }
 
 #[tokio::test]
-async fn transparent_pod_follows_the_protected_addresses_under_strict() {
+async fn transparent_pod_follows_the_protected_addresses() {
     let test = TestAgent::start().await;
     let (agent, pod) = (test.running.agent(), pod());
     claim_web(agent, "shop").await;
     register_pod(agent).await;
     register_east_pod(agent, "db", 5432).await;
-    let open = async || {
-        let mut updates = web_service_watch(agent, pod.clone());
-        let requested = Some(Subject::Service("web".to_owned()));
-        updates.watch.target = crate::subject::find(agent, &pod, requested, "").await.unwrap();
-        updates
-    };
-    let mut updates = open().await;
-    assert!(!next_update(&mut updates).await.changes_protected_addresses());
-
-    set_profile(agent, Profile::Strict).await;
-    let snapshot = next_update(&mut *open().await).await;
+    let mut updates = web_service_watch(agent, pod.clone());
+    let requested = Some(Subject::Service("web".to_owned()));
+    updates.watch.target = crate::subject::find(agent, &pod, requested, "").await.unwrap();
+    let snapshot = next_update(&mut updates).await;
     assert!(snapshot.snapshot && snapshot.protected_addresses.len() == 1);
-    assert_eq!(next_protected_ports(&mut updates).await, [vec![5432], vec![]]);
     register_east_pod(agent, "db", 6543).await;
     assert_eq!(next_protected_ports(&mut updates).await, [vec![6543], vec![5432]]);
     assert!(!next_update(&mut *local_watch(agent).await).await.changes_protected_addresses());
-    set_profile(agent, Profile::Consul).await;
-    assert_eq!(next_protected_ports(&mut updates).await, [vec![], vec![6543]]);
     drop(updates);
     test.stop().await;
-}
-
-async fn set_profile(agent: &Agent, profile: Profile) {
-    let settings = SecuritySettings { profile, ..<_>::default() };
-    let supported = agent.store.wait_for(|state, topics| {
-        topics.add(Topic::Replication);
-        Server::needs_security_profile(state, &settings).then_some(())
-    });
-    tokio::time::timeout(Duration::from_secs(10), supported).await.unwrap();
-    agent.server().unwrap().propose(Command::SetSecurityProfile(settings)).await.unwrap();
 }

@@ -11,7 +11,6 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
-    envoy_settings::BOOTSTRAP_PARAMETER,
     mesh::{ACL_TOKEN, saved::SERVER_WAIT},
     server::{
         PROTOCOL_VERSION,
@@ -68,7 +67,7 @@ pub(super) fn serve(session: Box<Session>, requests: Requests) -> ResponseStream
     stream::unfold((session, requests), next).boxed()
 }
 
-/// Keeps the saved security rules current, because a stream outlasts a change of the profile.
+/// Keeps the saved `proxy-defaults` entry current, because a stream outlasts its changes.
 /// Never returns.
 pub(super) async fn refresh_proxy_defaults(relay: Relay, credentials: MetadataMap) {
     loop {
@@ -84,7 +83,7 @@ pub(super) async fn keep_proxy_defaults(relay: &Relay, credentials: MetadataMap)
     let request = HttpRequest {
         protocol_version: PROTOCOL_VERSION,
         method: "GET".to_owned(),
-        uri: format!("/v1/config/proxy-defaults/global?stale&{BOOTSTRAP_PARAMETER}"),
+        uri: "/v1/config/proxy-defaults/global?stale".to_owned(),
         headers: Vec::from_iter(token.map(|value| Header { name: ACL_TOKEN.to_owned(), value })),
         datacenter: config.datacenter.clone(),
         node: config.node_name.clone(),

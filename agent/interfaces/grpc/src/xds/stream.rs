@@ -163,7 +163,7 @@ impl EnvoyStream {
         self.watch.authorize_certificate()?;
         let (agent, service) = (self.agent.clone(), self.service.clone());
         if let Err(reason) = self.watch.check_connection() {
-            // The profile may change.
+            // A reload may allow plaintext.
             let retry = leaf_after(agent, service, proxy_name(&self.watch), self.watch.token()?, 0);
             self.next_leaf = Box::pin(tokio::time::sleep(WITHHELD_KEY_INTERVAL).then(|()| retry));
             self.translator.withhold_certificate(reason);

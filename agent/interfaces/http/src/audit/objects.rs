@@ -89,6 +89,7 @@ pub(super) fn of(command: &Command, state: impl FnOnce() -> Arc<State>) -> Vec<O
         | Command::ObservedCalls(_)
         | Command::Replication(_)
         | Command::Restore(_)
+        | Command::SetAccessDefaults(_)
         | Command::SetSecurityProfile(_) => Vec::new(),
     }
 }
@@ -202,6 +203,7 @@ fn of_acl(command: &AclCommand, state: &State) -> Vec<Object> {
     let acl = &state.acl;
     vec![match command {
         AclCommand::Bootstrap { token, .. }
+        | AclCommand::CreateInitialToken { token }
         | AclCommand::SetToken { token, .. }
         | AclCommand::Login { token, .. } => of_token(token, state),
         AclCommand::DeleteTokens(all) => {

@@ -7,7 +7,7 @@ use std::{
 
 use lictor_api::{
     ServiceName,
-    envoy_settings::{BOOTSTRAP_PARAMETER, NEEDS_TICKET_FIELD, RESTRICTED_FIELD, TICKET_PARAMETER},
+    envoy_settings::{BOOTSTRAP_PARAMETER, NEEDS_TICKET_FIELD, RESTRICTED_FIELD},
     names::fold,
     types::config_entry::{
         ConfigEntry, InvalidEntry, MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_INTENTIONS,
@@ -92,7 +92,7 @@ pub(super) fn authorize_routing_targets(
     Ok(())
 }
 
-/// Applies the security profile to a change of an entry. `name` has the spelling of the request.
+/// Applies the security rules to a change of an entry. `name` has the spelling of the request.
 pub(super) async fn enforce_profile(
     cx: &Context,
     kind: &str,
@@ -288,7 +288,7 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
     let entry = entries.pop();
     if kind == PROXY_DEFAULTS
         && request.has(BOOTSTRAP_PARAMETER)
-        && let Some(restricted) = with_envoy_rules(&cx, &request, entry.as_deref())?
+        && let Some(restricted) = with_envoy_rules(&cx, entry.as_deref())
     {
         return Ok(Response::json(&restricted)?.with_meta(&meta));
     }
@@ -299,28 +299,19 @@ pub(super) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
     Ok(response.with_meta(&meta))
 }
 
-/// Returns `None` if no rule for Envoy's bootstrap applies.
-fn with_envoy_rules(
-    cx: &Context,
-    request: &Request,
-    entry: Option<&ConfigEntry>,
-) -> Result<Option<serde_json::Value>, HttpError> {
-    let state = cx.agent.store.snapshot();
-    let settings = &state.cluster.security;
-    let [restricted, ticket] =
-        [Rule::EnvoyBootstrap, Rule::EnvoyToken].map(|it| settings.enforces(it).then_some(true));
-    // Only `connect envoy` sends this parameter.
-    if ticket.is_none() && request.has(TICKET_PARAMETER) {
-        let problem = "Envoy's bootstrap contains the ACL token".to_owned();
-        cx.enforce(|_| vec![settings.violation(Rule::EnvoyToken, "", problem)])?;
-    }
+/// Adds the rules of the stored profile for `connect envoy` of 0.5.0, which must keep them until its
+/// machine is upgraded. Returns `None` if it has none.
+fn with_envoy_rules(cx: &Context, entry: Option<&ConfigEntry>) -> Option<serde_json::Value> {
+    let settings = cx.agent.store.snapshot().cluster.security.clone();
+    let [restricted, ticket] = [Rule::EnvoyBootstrap, Rule::EnvoyToken]
+        .map(|rule| settings.profile_has(rule).then_some(true));
     let config = match entry {
         Some(ConfigEntry::ProxyDefaults(defaults)) => Some(&defaults.config),
         _ => None,
     };
-    Ok(restricted.or(ticket).map(|_| {
+    restricted.or(ticket).map(|_| {
         serde_json::json!({ "Config": config, RESTRICTED_FIELD: restricted, NEEDS_TICKET_FIELD: ticket })
-    }))
+    })
 }
 
 fn hide_private_keys(cx: &Context, request: &Request, entries: &mut [Arc<ConfigEntry>]) {

@@ -151,7 +151,6 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/internal/saved-proxy-defaults" [agent_local] { GET config_entry::saved_proxy_defaults }
     "/v1/internal/security" { GET security::report }
     "/v1/internal/security-records" { GET rebuild::security_records }
-    "/v1/internal/security/alias-checks" { PUT security::alias_checks::receive }
     "/v1/internal/service-routes" {
         GET service_route::list_routes, PUT service_route::update_routes
     }

@@ -1,9 +1,9 @@
-//! The strict profile's rules for responses that contain secrets.
+//! The security rules for responses that contain secrets.
 //!
 //! INVARIANT: a caller gets a secret only if it could replace it. For replicated data, the caller's
 //! permissions in the primary datacenter decide.
 //!
-//! Each check records its violation, so run it only if the response has such a secret.
+//! Each check counts its violation, so run it only if the response has such a secret.
 
 use lictor_api::types::{
     acl::HIDDEN_SECRET,
@@ -19,9 +19,9 @@ use lictor_core::{
 
 use super::{Context, HttpError, Request};
 
-/// Records a violation of `rule`, and fails if the rule is enforced.
+/// Refuses the request, unless ACLs are disabled.
 fn enforce(cx: &Context, rule: Rule, problem: String) -> Result<(), HttpError> {
-    cx.enforce(|_| vec![cx.agent.store.snapshot().cluster.security.violation(rule, "", problem)])
+    cx.enforce(|_| vec![rule.violation("", problem)])
 }
 
 /// Checks that the response can carry a private key. `key` describes it for the error.
@@ -30,7 +30,7 @@ pub(super) fn check_connection(
     request: &Request,
     key: &str,
 ) -> Result<(), HttpError> {
-    if !request.is_plaintext() {
+    if !request.is_plaintext() || cx.agent.allows_plaintext_keys() {
         return Ok(());
     }
     enforce(cx, Rule::PlaintextKeys, format!("{key} would cross the network in plaintext"))

@@ -1,6 +1,5 @@
-//! `/v1/internal/security`: the security profile and its violations, for `lictor doctor`.
+//! `/v1/internal/security`: the exceptions and the violations of the security rules, for `lictor doctor`.
 
-pub(super) mod alias_checks;
 mod sealing;
 
 use std::time::{Duration, Instant};
@@ -10,7 +9,10 @@ use lictor_api::{
     types::security::{ALL_PARAMETER, SecurityReport, ServerProblem},
 };
 use lictor_cluster::federation;
-use lictor_core::acl::Access;
+use lictor_core::{
+    acl::{Access, resolve::dropped_restrictions},
+    state::State,
+};
 use lictor_mesh::{inspection::Inspection, security::stored};
 use lictor_runtime::pool;
 use lictor_server::ca::{gateway_names, revocation};
@@ -28,9 +30,12 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
     let (state, lists_all) = (cx.current().await?, request.has(ALL_PARAMETER));
     let mut report = SecurityReport {
         settings: (*state.cluster.security).clone(),
-        server_problems: Vec::from_iter(cx.agent.security_problem(&state)),
+        server_problems: Vec::from_iter(cx.agent.mesh_gateways_problem(&state)),
         ..SecurityReport::default()
     };
+    if cx.agent.config.load().security.allows_plaintext {
+        report.servers_allowing_plaintext.push(cx.agent.config.load().node_name.clone());
+    }
     report.server_problems.extend(cx.agent.secondary().and_then(|it| it.holders_problem()));
     report.server_problems.extend(cx.agent.audit_problems());
     if !cx.agent.audit.is_enabled() {
@@ -39,29 +44,32 @@ pub(super) async fn report(cx: Context, request: Request) -> Result<Response, Ht
     let has_file = cx.agent.config.load().connect.ca_encryption_key_file.is_some();
     pool::run_if(has_file, || sealing::add_own(&cx.agent, &state, &mut report)).await;
     if lists_all {
-        report.observed_seconds = cx.agent.violations.observed_time().as_secs();
-        report.violations =
-            cx.agent.violations.recent(cx.caller()?.may(&Access::Acl { write: false }));
+        report.violations.extend(cx.agent.plaintext_violation());
         let (config, tls) = (cx.agent.config.load_full(), &cx.agent.tls);
         let hosts = pool::run(|| gateway_names::violations(&config, tls, &state)).await;
         report.violations.extend(hosts);
     }
-    let unverified = federation::violation(&cx.agent.forwarder, &state.cluster.security);
-    report.violations.extend(unverified.filter(|it| lists_all || it.is_enforced));
+    report.violations.extend(federation::violation(&cx.agent.forwarder, &state.cluster));
     if !request.has(OWN_PARAMETER) {
         Box::pin(add_other_servers(&cx, request, &mut report)).await;
         report.server_problems.extend(sealing::compare(&report.encryption_keys));
+        report.server_problems.extend(cx.agent.weaker_agents_problem());
+        let may_read_policies = cx.caller()?.may(&Access::Acl { write: false });
+        let overriding = cx.agent.nodes_allowing_bootstrap_overrides();
         pool::run(|| {
             let (started, datacenter) = (Instant::now(), cx.agent.forwarder.datacenter());
             let is_expired = &|| started.elapsed() >= MAX_SEARCH_TIME;
             let inspection =
                 Inspection { state: &state, datacenter, remote: None, viewer: None, is_expired };
             let mut found = stored::in_traffic(inspection);
-            match lists_all {
-                true => found.extend(
-                    stored::in_catalog(inspection).into_iter().chain(alias_checks::stored(&state)),
-                ),
-                false => found.retain(|it| it.is_enforced),
+            found.extend(stored::in_bootstraps(&state, |node| {
+                overriding.contains(&node.to_lowercase())
+            }));
+            if lists_all {
+                found.extend(stored::in_catalog(inspection));
+            }
+            if may_read_policies {
+                report.server_problems.extend(policy_problems(&state));
             }
             report.violations.splice(..0, found);
             report.server_problems.extend(revocation::problems(&state));
@@ -85,10 +93,29 @@ async fn add_other_servers(cx: &Context, request: Request, report: &mut Security
         report.servers_without_audit_log.extend(other.servers_without_audit_log);
         report.encryption_keys.extend(other.encryption_keys);
         report.violations.extend(other.violations);
-        report.observed_seconds = report.observed_seconds.min(other.observed_seconds);
+        report.servers_allowing_plaintext.extend(other.servers_allowing_plaintext);
         report.server_problems.extend(other.server_problems);
     }
     report.server_problems.extend(partial_audit_log(&report.servers_without_audit_log, servers));
+    report.server_problems.extend(partial_plaintext(&report.servers_allowing_plaintext, servers));
+}
+
+/// Reports the stored policies with a restriction that cannot apply. New ones are refused.
+fn policy_problems(state: &State) -> impl Iterator<Item = ServerProblem> {
+    dropped_restrictions(&state.acl).map(|(name, error)| ServerProblem {
+        problem: format!("the ACL policy {name:?} loses a restriction at {error}"),
+        fix: "correct its rules with lictor acl policy update".to_owned(),
+        weakens_security: true,
+    })
+}
+
+/// Whether a proxy gets its key would depend on the server that it reaches.
+fn partial_plaintext(allowing: &[String], servers: usize) -> Option<ServerProblem> {
+    (1..servers).contains(&allowing.len()).then(|| ServerProblem {
+        problem: format!("only some servers allow plaintext: {}", allowing.join(", ")),
+        fix: "give all servers the same security.allow_plaintext, and reload them".to_owned(),
+        weakens_security: false,
+    })
 }
 
 fn partial_audit_log(unaudited: &[String], servers: usize) -> Option<ServerProblem> {

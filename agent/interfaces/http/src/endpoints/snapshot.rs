@@ -59,7 +59,10 @@ pub(super) async fn restore(cx: Context, request: Request) -> Result<Response, H
         Some(value) if value.is_empty() || parse_bool(value) == Some(true) => {
             WeakerSecurity::Accept
         }
-        _ => WeakerSecurity::Refuse,
+        _ => WeakerSecurity::Refuse(lictor_core::state::ServerDefaults {
+            acls: cx.agent.acl.mode(),
+            denies_calls: !cx.agent.default_policy().allows(),
+        }),
     };
     let (kept, replication_warning) = match cx.agent.secondary() {
         Some(secondary) => secondary.plan_restore().await?,

@@ -96,7 +96,7 @@ pub(super) async fn run(cx: Context, request: Request) -> Result<Response, HttpE
     // Resolve the caller once and reuse it to filter the response, so that a committed transaction
     // does not fail because its token was deleted in the meantime.
     let caller = cx.caller()?;
-    let operations = match validate_and_authorize(&cx, &caller, &state, converted) {
+    let operations = match validate_and_authorize(&caller, &state, converted) {
         Ok(operations) => operations,
         Err(errors) => return respond(TxnOutcome { errors, ..TxnOutcome::default() }, &caller),
     };
@@ -149,7 +149,6 @@ fn respond_to_commit(response: fsm::Response, caller: &Caller) -> Result<Respons
 /// Returns the operations if all are valid and authorized. Otherwise returns an error for each
 /// rejected operation.
 fn validate_and_authorize(
-    cx: &Context,
     caller: &Caller,
     state: &State,
     converted: Vec<Result<Operation, String>>,
@@ -163,7 +162,7 @@ fn validate_and_authorize(
             }
             names::check_operation(state, &operation).map_err(|error| error.to_string())?;
             let violations = security::check_operation(&mut preview, caller, &operation);
-            cx.agent.violations.enforce(caller, violations).map_err(note_denial)?;
+            lictor_node::violations::refuse(violations).map_err(note_denial)?;
             if !reserve_response_bytes(state, &operation, &mut room) {
                 return Err(LIST_TOO_LONG.to_owned());
             }

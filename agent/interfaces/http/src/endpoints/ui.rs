@@ -74,7 +74,7 @@ pub(super) async fn serve(cx: Context, request: Request) -> Result<Response, Htt
     let file = EMBEDDED_ASSETS.iter().find(|file| below.strip_prefix('/') == Some(file.name));
     let response = match file {
         Some(file) => file.send(&request),
-        None => render_index_html(&config),
+        None => render_index_html(&config, cx.agent.acl.is_enabled()),
     };
     Ok(response
         .with_header("content-security-policy", CONTENT_SECURITY_POLICY)
@@ -110,12 +110,12 @@ impl EmbeddedAsset {
 }
 
 /// Returns the HTML document with the settings that the UI needs at startup.
-fn render_index_html(config: &RuntimeConfig) -> Response {
+fn render_index_html(config: &RuntimeConfig, has_acls: bool) -> Response {
     let ui = &config.ui;
     let settings = json!({
         "path": ui.path,
         "datacenter": config.datacenter,
-        "acls": config.acl.enabled,
+        "acls": has_acls,
         "metrics": ui.shows_metrics && ui.metrics_url.is_some(),
         "dashboards": ui.dashboards,
     });

@@ -56,7 +56,9 @@ impl From<SnapshotError> for HttpError {
         match error {
             SnapshotError::Server(error) => Self::Server(error),
             SnapshotError::Archive(error) => Self::Archive(error),
-            SnapshotError::WeakerSecurity(_) => Self::RestoreRefused(error.to_string()),
+            SnapshotError::WeakerSecurity(_) | SnapshotError::WeakerDefaults(_) => {
+                Self::RestoreRefused(error.to_string())
+            }
         }
     }
 }

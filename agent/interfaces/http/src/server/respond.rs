@@ -98,9 +98,10 @@ impl Server {
         &self,
         mut request: http::Request<Incoming>,
         peer: Peer,
-        is_tls: bool,
+        channel: super::Channel,
     ) -> Result<RequestPlan, HttpError> {
-        peer.mark_if_plaintext(is_tls, request.headers_mut());
+        let is_tls = channel == super::Channel::Tls;
+        peer.mark_if_plaintext(channel != super::Channel::Plaintext, request.headers_mut());
         let kind = headers::get(request.headers(), &CONTENT_TYPE);
         let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
         // gRPC requires HTTP/2, which browsers only use over TLS. The origin checks below therefore

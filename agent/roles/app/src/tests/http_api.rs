@@ -67,7 +67,7 @@ fn api(running: &Running) -> Api {
 }
 
 /// The store waiters of an idle agent's own tasks, such as session expiry, counted once per topic.
-const BACKGROUND_WAITERS: usize = 9;
+const BACKGROUND_WAITERS: usize = 10;
 
 /// An in-memory agent that serves HTTP on an ephemeral port.
 struct TestAgent {

@@ -4,7 +4,7 @@
 //! other services. See `may_include_aliased_output`.
 //!
 //! COMPAT: as in Consul, an alias of another node needs read access, and a local alias needs none.
-//! The strict profile authorizes a local alias at its registration.
+//! The rule `alias-checks` authorizes a local alias at its registration.
 
 use std::{sync::Arc, time::Duration};
 

@@ -125,7 +125,8 @@ fn write_state(
     // node, or might gossip without encryption.
     if let Some(id) = read_optional(&dir.join(NODE_ID_FILE))? {
         if uuid::Uuid::try_parse_ascii(id.trim_ascii()).is_err() {
-            let problem = "the file is not a UUID; repair it, or move it aside to get a new node ID";
+            let problem =
+                "the file is not a UUID; repair it, or move it aside to get a new node ID";
             return Err(io_error(&dir.join(NODE_ID_FILE))(io::Error::other(problem)));
         }
         store(NODE_ID_FILE, &id)?;

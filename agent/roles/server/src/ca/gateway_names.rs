@@ -41,8 +41,8 @@ pub fn reserved_names(config: &RuntimeConfig, tls: &ListenerTls, state: &State) 
     reserved
 }
 
-/// Lists the hosts of ingress gateways that match a name in this server's certificates. Other
-/// servers withhold such a host only under [`Rule::ServerNames`].
+/// Lists the hosts of ingress gateways that match a name in this server's certificates. The
+/// servers withhold such a host.
 pub fn violations(config: &RuntimeConfig, tls: &ListenerTls, state: &State) -> Vec<Violation> {
     let without_rule = reserved_on_all_servers(config, state);
     let mut with_rule = without_rule.clone();
@@ -58,7 +58,7 @@ pub fn violations(config: &RuntimeConfig, tls: &ListenerTls, state: &State) -> V
                  server {}",
                 config.node_name
             );
-            state.cluster.security.violation(Rule::ServerNames, gateway, problem)
+            Rule::ServerNames.violation(gateway, problem)
         }));
     }
     found

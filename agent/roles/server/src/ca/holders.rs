@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_api::{holder::HolderId, names::ANY, types::security::Rule};
+use lictor_api::{holder::HolderId, names::ANY};
 use lictor_core::{
     feature_level::HOLDERS_LEVEL,
     fsm::HolderCommand,
@@ -23,11 +23,6 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(30);
 /// Covers the difference between clocks, and saves writes for short certificates.
 pub(crate) const EXPIRY_MARGIN_SECS: u64 = 3600;
 
-/// Returns whether a token gets no certificate without its row.
-pub(super) fn requires_rows(state: &State) -> bool {
-    state.cluster.security.enforces(Rule::TokenRevocation)
-}
-
 /// Refuses a revoked token, and a new holder for which the table has no room.
 pub(super) fn admit(
     state: &State,
@@ -47,7 +42,7 @@ pub(super) fn admit(
         .catalog
         .revoked_pods_of_service(&fold(&grant.service.into()))
         .map_or(0, |it| it.len());
-    match token.is_some() && requires_rows(state) || is_new_pod && ended_pods >= SERVICE_SHARE {
+    match token.is_some() || is_new_pod && ended_pods >= SERVICE_SHARE {
         true => Err(CaError::TableFull(grant.service.to_owned())),
         false => Ok(()),
     }
@@ -102,8 +97,9 @@ impl MeshCa {
         {
             return Ok(());
         }
-        let (is_required, has_room) =
-            (requires_rows(&state), state.holders.has_room(Some(id), service));
+        if !state.holders.has_room(Some(id), service) {
+            return Err(CaError::TableFull(service.to_owned()));
+        }
         // A row that is recorded late must also cover the certificates before it.
         let expiry = match state.ca.as_ref().filter(|_| not_after == 0) {
             Some(ca) => ca.latest_leaf_expiry(unix_now()),
@@ -111,23 +107,8 @@ impl MeshCa {
         };
         drop(state);
         let holder = Holder::of_token(token, expiry + EXPIRY_MARGIN_SECS).for_service(service);
-        let recorded = match has_room {
-            true => self
-                .server
-                .propose(HolderCommand::Record(holder).into())
-                .await
-                .map_err(CaError::from),
-            false => Err(CaError::TableFull(service.to_owned())),
-        };
-        match recorded {
-            Ok(is_valid) => is_valid.then_some(()).ok_or(CaError::Revoked),
-            Err(error) if is_required => Err(error),
-            // COMPAT: under the profile `consul`, signing does not depend on a write.
-            Err(error) => {
-                tracing::debug!(service, %error, "the holder of a certificate is not recorded");
-                Ok(())
-            }
-        }
+        let is_valid = self.server.propose(HolderCommand::Record(holder).into()).await?;
+        is_valid.then_some(()).ok_or(CaError::Revoked)
     }
 
     pub(super) async fn record_signed_intermediate(

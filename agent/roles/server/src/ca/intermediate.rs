@@ -93,6 +93,7 @@ pub fn roots_response(ca: &CertificateAuthority, index: u64) -> v1::RootsRespons
         pem: root.root_cert.clone(),
     });
     v1::RootsResponse {
+        acl_mode: String::new(),
         index,
         trust_domain_id: ca.cluster_id.clone(),
         active_root_id: ca.active_root().map(|root| root.id.clone()).unwrap_or_default(),

@@ -12,10 +12,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use lictor_api::{
-    holder::HolderId,
-    types::{connect::LeafCert, security::Rule},
-};
+use lictor_api::{holder::HolderId, types::connect::LeafCert};
 use lictor_core::state::{State, Topic, WatchSet, acl::StoredToken};
 use parking_lot::Mutex;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
@@ -66,8 +63,7 @@ impl CachedLeaf {
 }
 
 impl MeshCa {
-    /// Like [`Self::service_leaf_certificate`]. Under the rule `envoy-token`, each `proxy` has its
-    /// own key.
+    /// Like [`Self::service_leaf_certificate`]. Each `proxy` has its own key.
     pub async fn proxy_leaf_certificate(
         &self,
         service: &str,
@@ -76,11 +72,8 @@ impl MeshCa {
         index: u64,
         wait: Duration,
     ) -> Result<LeafCert, CaError> {
-        let has_own_key =
-            self.server.store().snapshot().cluster.security.enforces(Rule::EnvoyToken);
         let grant = ServiceGrant { service, token, ..ServiceGrant::default() };
-        let proxy = has_own_key.then_some(proxy);
-        self.leaf_cache.get_or_wait_for_newer(self, grant, proxy, index, wait).await
+        self.leaf_cache.get_or_wait_for_newer(self, grant, Some(proxy), index, wait).await
     }
 }
 
@@ -101,10 +94,7 @@ impl LeafCache {
         loop {
             let cached = slot.get_or_renew(authority, grant).await?;
             if index == 0 || cached.leaf.modify_index != index || Instant::now() >= deadline {
-                if let Some(token) = grant
-                    .token
-                    .filter(|_| holders::requires_rows(&authority.server.store().snapshot()))
-                {
+                if let Some(token) = grant.token {
                     Box::pin(authority.record_token(token, grant.service, cached.not_after))
                         .await?;
                 }

@@ -207,6 +207,18 @@ impl ListenerTls {
         self.settings.borrow().names_in_files.clone()
     }
 
+    /// Returns the names of `auto_encrypt.dns_san` that the servers have left out of this agent's
+    /// certificate.
+    pub fn omitted_names(&self, config: &RuntimeConfig) -> Vec<String> {
+        let identity = self.rpc.issued().borrow().clone().filter(|_| !config.server);
+        let Some(issued) = identity.and_then(|identity| exact_names(identity.chain.first()?))
+        else {
+            return Vec::new();
+        };
+        let is_issued = |name: &String| issued.iter().any(|own| own.eq_ignore_ascii_case(name));
+        config.auto_encrypt.dns_san.iter().filter(|name| !is_issued(name)).cloned().collect()
+    }
+
     /// Serves the `auto_encrypt` certificate on listeners that have no certificate file. Applies
     /// renewals and reloads until `shutdown`.
     pub async fn serve_auto_encrypt_certificate(

@@ -484,10 +484,7 @@ async fn stored_ca_does_not_count_as_created() {
 
 #[tokio::test]
 async fn full_table_refuses_only_new_holders_of_large_services() {
-    use lictor_api::types::{
-        revocation::RevokeRequest,
-        security::{Profile, SecuritySettings},
-    };
+    use lictor_api::types::revocation::RevokeRequest;
     use lictor_core::{
         fsm::{self, HolderCommand},
         state::{holder::Holder, holders::FULL_TABLE_ROWS},
@@ -511,9 +508,6 @@ async fn full_table_refuses_only_new_holders_of_large_services() {
         )
         .is_ok()
     };
-    assert!(admits(&state, FULL_TABLE_ROWS, "jobs"));
-    state.cluster.security =
-        Arc::new(SecuritySettings { profile: Profile::Strict, ..<_>::default() });
     assert!(!admits(&state, FULL_TABLE_ROWS, "Jobs"));
     assert!(admits(&state, 0, "jobs") && admits(&state, FULL_TABLE_ROWS, "web"));
     assert!(revocation::problems(&state)[0].problem.contains("of them for jobs"));

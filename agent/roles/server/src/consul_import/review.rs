@@ -93,12 +93,6 @@ impl ImportReport {
         if let Some(unapplied) = validation::unapplied_settings(entries, entry) {
             self.warn(CONFIG_ENTRY, "restored, but not fully applied", &named(&unapplied.warning));
         }
-        if validation::needs_current_sidecars(entry) {
-            let outcome = "restored, but enforced only by sidecars and agents of this version";
-            let problem = "earlier ones skip builtin/ext-authz with WithRequestBody; upgrade them, \
-                           or set Required so that they deny requests";
-            self.warn(CONFIG_ENTRY, outcome, &named(problem));
-        }
         for lost in validation::lost_restrictions(entries, entry) {
             self.warn_weaker(CONFIG_ENTRY, NOT_ENFORCED, &named(&lost));
         }

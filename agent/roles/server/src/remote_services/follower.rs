@@ -262,7 +262,7 @@ impl Follower {
 
     fn check_profile(&self, server: SocketAddr) -> Result<(), Failure> {
         let state = self.shared.store.snapshot();
-        let refusal = federation::refusal(&self.shared.forwarder, &state.cluster.security, server);
+        let refusal = federation::refusal(&self.shared.forwarder, &state.cluster, server);
         refusal.map_or(Ok(()), |it| Err((RemoteProblem::Unreachable, it.to_string())))
     }
 

@@ -109,6 +109,7 @@ impl Secondary {
         if trust_domain != request.primary_trust_domain {
             return Err(ReplicationError::OutdatedCaReview(trust_domain));
         }
+        self.server.store_primary_acl_mode(&roots.acl_mode).await?;
         let intermediate = Some(self.fetch_intermediate(&server).await?);
         let fetched = PrimaryCa { primary: primary_of(&server)?, roots: &roots, intermediate };
         authority.store_primary_ca(state.ca.as_deref(), initial, fetched).await?;
@@ -239,6 +240,8 @@ impl CaFollower<'_> {
     ) -> Result<(), ReplicationError> {
         let primary = primary_of(server)?;
         check_origin(&state, &primary, roots)?;
+        // With an intermediate, these servers sign for the whole mesh, so its ACL mode goes first.
+        self.secondary.server.store_primary_acl_mode(&roots.acl_mode).await?;
         let ca = state.ca.clone();
         drop(state);
         let (authority, initial, old) = (self.authority, self.initial, ca.as_deref());

@@ -87,9 +87,10 @@ impl Secondary {
             if state.entries_revision() != revision {
                 return Ok(());
             }
-            // The profile goes first, because the first copy lets proxies start.
+            // The security settings go first, because the first copy lets proxies start.
+            self.server.store_primary_acl_mode(&message.acl_mode).await?;
             if let Some(settings) = wire::security(&message) {
-                self.server.store_security_profile(settings).await?;
+                self.server.store_security_settings(settings).await?;
             }
             if message.is_complete || wire::position(&message) != position {
                 position = wire::position(&message);

@@ -150,7 +150,7 @@ impl Secondary {
         let failure = self.progress.holders.read()?.1?;
         let problem =
             format!("revocations are not exchanged with other datacenters: {}", failure.message);
-        let weakens_security = self.server.store().snapshot().cluster.security.is_strict();
+        let weakens_security = self.acl.denies_by_default();
         Some(ServerProblem { problem, fix: failure.fix, weakens_security })
     }
 

@@ -67,12 +67,12 @@ impl Secondary {
 
     /// Returns a future that completes when an attempt must start again: after a change to the
     /// replication token, the mode, the feature level or the primary, after a restore, or when the
-    /// security profile forbids the connection.
+    /// security rules forbid the connection.
     pub(super) fn interruption(&self) -> impl Future<Output = ()> + Send + '_ {
         let relation = move |state: &State| {
             let replication = &state.replication;
             let (role, level) = (state.datacenter_role(true), state.cluster.feature_level);
-            let is_refused = self.primary.is_refused(&state.cluster.security);
+            let is_refused = self.primary.is_refused(&state.cluster);
             let primary = replication.primary.clone();
             (role, level, primary, replication.is_halted, state.restored_at(), is_refused)
         };

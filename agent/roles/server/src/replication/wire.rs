@@ -41,13 +41,14 @@ pub fn encode(state: &State, sent: Option<&ConfigEntries>) -> v1::FollowResponse
     let security = &state.cluster.security;
     v1::FollowResponse {
         security: Some(v1::SecurityProfile {
-            is_strict: security.is_strict(),
+            is_strict: security.profile == Profile::Strict,
             except: security.except.iter().cloned().collect(),
             mesh_gateways: security.mesh_gateways.iter().cloned().collect(),
         }),
         entries_index: state.entries_index(),
         epoch: state.cluster.epoch_of(state.entries_index()).unwrap_or(0),
         restored_at: state.restored_at(),
+        acl_mode: String::new(),
         is_complete: sent.is_none(),
         changes: changes.collect(),
     }

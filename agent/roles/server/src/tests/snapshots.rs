@@ -12,9 +12,14 @@ use crate::{
     consul_import::tests::consul_state,
     snapshots::{
         self,
-        WeakerSecurity::{Accept, Refuse},
+        WeakerSecurity::{self, Accept},
     },
 };
+
+const REFUSE: WeakerSecurity = WeakerSecurity::Refuse(lictor_core::state::ServerDefaults {
+    acls: lictor_api::default_policy::AclMode::Deny,
+    denies_calls: true,
+});
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_through_follower_reaches_every_server() {
@@ -30,7 +35,7 @@ async fn restore_through_follower_reaches_every_server() {
     follower.propose(kv_set_command("lost", "v")).await.unwrap();
     let seen = follower.store().snapshot().index;
     follower
-        .restore_snapshot(UploadedArchive::Memory(archive.into()), Refuse, Vec::new())
+        .restore_snapshot(UploadedArchive::Memory(archive.into()), REFUSE, Vec::new())
         .await
         .unwrap();
     for member in &cluster.members {
@@ -61,13 +66,13 @@ async fn consul_archive_is_converted_and_indexes_continue_above_it() {
     let upload = |state: &[u8]| UploadedArchive::Memory(consul_archive(state).into());
 
     server
-        .restore_snapshot(upload(&state[..state.len() - 1]), Refuse, Vec::new())
+        .restore_snapshot(upload(&state[..state.len() - 1]), REFUSE, Vec::new())
         .await
         .unwrap_err();
     assert!(server.store().snapshot().kv.get("replaced").is_some());
 
     let warnings =
-        server.restore_snapshot(upload(&state), Refuse, Vec::new()).await.unwrap().warnings;
+        server.restore_snapshot(upload(&state), REFUSE, Vec::new()).await.unwrap().warnings;
     assert_eq!((&*warnings[0].record_type, warnings[0].count), ("Peering", 1));
     server.propose(kv_set_command("later", "v")).await.unwrap();
     let restored = server.store().snapshot();
@@ -89,7 +94,7 @@ async fn restore_that_weakens_security_needs_consent() {
     let upload = || UploadedArchive::Memory(archive.clone().into());
 
     let error =
-        server.restore_snapshot(upload(), Refuse, Vec::new()).await.unwrap_err().to_string();
+        server.restore_snapshot(upload(), REFUSE, Vec::new()).await.unwrap_err().to_string();
     for expected in ["limited", "flag -accept-weaker-security", "?accept-weaker-security"] {
         assert!(error.contains(expected), "{error}");
     }
@@ -112,7 +117,7 @@ async fn restore_completes_after_client_disconnects() {
         // Wait until partial restore data appears (`staged`) or the restore finishes. A fast
         // restore may finish before its partial data is observed.
         () = staged => {}
-        restored = server.restore_snapshot(UploadedArchive::Memory(archive.into()), Refuse, Vec::new()) => {
+        restored = server.restore_snapshot(UploadedArchive::Memory(archive.into()), REFUSE, Vec::new()) => {
             restored.unwrap();
         }
     }
@@ -131,8 +136,8 @@ async fn cancelled_restore_does_not_overwrite_later_restore() {
     let old = archive().await;
     server.propose(kv_set_command("kept", "v")).await.unwrap();
     let new = archive().await;
-    assert!(server.restore_snapshot(old, Refuse, Vec::new()).now_or_never().is_none());
-    server.restore_snapshot(new, Refuse, Vec::new()).await.unwrap();
+    assert!(server.restore_snapshot(old, REFUSE, Vec::new()).now_or_never().is_none());
+    server.restore_snapshot(new, REFUSE, Vec::new()).await.unwrap();
     // The second restore waited for the first one to end.
     assert!(server.store().snapshot().kv.get("kept").is_some());
     cluster.stop().await;

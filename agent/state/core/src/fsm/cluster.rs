@@ -1,4 +1,4 @@
-//! The commands that set the cluster ID, the feature level and the security profile.
+//! The commands that set the cluster ID, the feature level and the security settings.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Response;
 use crate::{
     feature_level::{REPLICATION_LEVEL, SERVICE_ROUTES_LEVEL},
-    state::{ReplicationMode, State, Topic, watch::Change},
+    state::{AccessDefaults, Cluster, ReplicationMode, State, Topic, watch::Change},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +27,26 @@ pub(super) fn set_security_profile(
 ) -> Response {
     if *state.cluster.security != settings {
         state.cluster.security = Arc::new(settings);
-        // Proxy configurations depend on the profile, but no topic identifies it.
+        // No topic identifies these settings.
+        change.touched.mark_everything_changed();
+    }
+    Response::Done
+}
+
+pub(super) fn set_access_defaults(
+    state: &mut State,
+    change: &mut Change<'_>,
+    defaults: AccessDefaults,
+) -> Response {
+    let effect = |cluster: &Cluster| {
+        let servers = cluster.access_defaults.servers;
+        (cluster.acl_mode(), servers.is_some_and(|servers| servers.denies_calls))
+    };
+    let before = effect(&state.cluster);
+    state.cluster.access_defaults = state.cluster.access_defaults.updated(defaults);
+    change.touch(Topic::Replication);
+    // Every permission and proxy configuration depends on the defaults.
+    if effect(&state.cluster) != before {
         change.touched.mark_everything_changed();
     }
     Response::Done

@@ -94,6 +94,7 @@ impl Command {
             | Self::Autopilot(_)
             | Self::Cluster(_)
             | Self::SetSecurityProfile(_)
+            | Self::SetAccessDefaults(_)
             | Self::Replication(_)
             | Self::Coordinate(_) => Updates,
             Self::Register(_)

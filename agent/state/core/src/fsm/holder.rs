@@ -1,10 +1,7 @@
 //! Commands that record and revoke the holders of mesh certificates.
 
 use imbl::OrdMap;
-use lictor_api::{
-    ServiceName,
-    types::{revocation::Cause, security::Rule},
-};
+use lictor_api::{ServiceName, types::revocation::Cause};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -38,11 +35,11 @@ pub enum HolderCommand {
 }
 
 impl AclCommand {
-    /// Makes a deletion of tokens revoke their certificates, if the profile requires it. Replication
-    /// must not use this, because it also deletes the tokens that a restore has lost.
+    /// Makes a deletion of tokens revoke their certificates. Replication must not use this,
+    /// because it also deletes the tokens that a restore has lost.
     pub fn with_revocation(self, state: &State, cause: Cause, now: u64) -> Command {
         let deletes_tokens = matches!(self, Self::DeleteTokens(_) | Self::DeleteAuthMethod(_));
-        match deletes_tokens && state.cluster.security.enforces(Rule::TokenRevocation) {
+        match deletes_tokens && state.cluster.feature_level >= HOLDERS_LEVEL {
             true => HolderCommand::DeleteTokens { deletion: Box::new(self), cause, now }.into(),
             false => Command::Acl(self),
         }

@@ -21,17 +21,18 @@ mod secondary;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lictor_api::error::chain;
+use lictor_api::{error::chain, types::security::Profile};
 use serde::{Deserialize, Serialize};
 
 use super::{Rejection, Response, claim::is_namespace_claim};
 use crate::{
     feature_level::{
-        CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, CONSUL_ORIGIN_LEVEL, GATEWAY_API_LEVEL,
-        HOLDERS_LEVEL, LARGE_STATE_LEVEL, OBSERVED_CALLS_LEVEL, PEERING_LEVEL,
-        PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL, QUALIFIED_NAMES_LEVEL, REBUILD_LEVEL,
-        REPLICATION_LEVEL, SECONDARY_RESTORE_LEVEL, SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL,
-        SHARED_CA_LEVEL, VAULT_CA_LEVEL, WRITTEN_FORM_LEVEL,
+        CONFIG_ENTRIES_LEVEL, CONSUL_IMPORT_LEVEL, CONSUL_ORIGIN_LEVEL, FAILURE_MODE_LEVEL,
+        GATEWAY_API_LEVEL, HOLDERS_LEVEL, INITIAL_TOKEN_LEVEL, LARGE_STATE_LEVEL,
+        OBSERVED_CALLS_LEVEL, PEERING_LEVEL, PLAINTEXT_CALLS_LEVEL, PREPARED_QUERY_LEVEL,
+        QUALIFIED_NAMES_LEVEL, REBUILD_LEVEL, REPLICATION_LEVEL, SECONDARY_RESTORE_LEVEL,
+        SECURITY_PROFILE_LEVEL, SERVICE_ROUTES_LEVEL, SHARED_CA_LEVEL, VAULT_CA_LEVEL,
+        WRITTEN_FORM_LEVEL,
     },
     state::{
         Cluster, GatewayRecords, ObservedCalls, OpenRoutes, PreparedQueries, RestoreBuffer,
@@ -100,7 +101,13 @@ impl std::fmt::Debug for RestoreCommand {
 /// would mistake the key of an intermediate for the root's key.
 pub fn feature_level(saved: &State) -> u32 {
     let level = saved.cluster.feature_level.min(config_entries_level(saved));
-    if saved.cluster.security.is_strict() {
+    if saved.acl.deleted_initial_secrets().next().is_some() {
+        return INITIAL_TOKEN_LEVEL;
+    }
+    if level >= FAILURE_MODE_LEVEL {
+        return level;
+    }
+    if saved.cluster.security.profile == Profile::Strict {
         return SECURITY_PROFILE_LEVEL;
     }
     let names_peer = saved.prepared_queries.list().any(|it| it.service.peers().next().is_some());
@@ -219,6 +226,7 @@ fn commit_restore(
     // certificates that were already issued stay valid.
     saved.catalog.merge_revocations(&state.catalog);
     saved.peerings.keep_secrets(&state.peerings);
+    saved.acl.restore_initial_secrets(&state.acl, state.cluster.feature_level);
     if let (Some(saved), Some(old)) = (&mut saved.ca, &state.ca) {
         let life = saved.longest_leaf_life.max(old.max_leaf_lifetime_secs());
         Arc::make_mut(saved).longest_leaf_life = life;
@@ -287,7 +295,7 @@ fn inherit_restrictions(cluster: &mut Cluster, saved: &Cluster) {
     if cluster.feature_level >= CONSUL_ORIGIN_LEVEL {
         cluster.is_from_consul |= saved.is_from_consul;
     }
-    // A restore never weakens the profile, and a replacement cluster inherits a strict one.
+    // 0.5.0 let a replacement cluster inherit a strict profile, and its log must give the same state.
     if cluster.feature_level >= SECURITY_PROFILE_LEVEL
         && saved.id != cluster.id
         && saved.security.profile > cluster.security.profile

@@ -152,6 +152,19 @@ impl Acl {
         }
     }
 
+    /// Returns a number that changes whenever `token`, one of its roles or one of their policies
+    /// does. It is the same on all servers, and in the copy of a client agent.
+    pub fn permissions_version(&self, token: &Token) -> u64 {
+        let roles = || token.roles.iter().filter_map(|link| self.role(&link.id));
+        let links = token.policies.iter().chain(roles().flat_map(|role| &role.policies));
+        let policies = links.filter_map(|link| Some(self.policy(&link.id)?.modify_index));
+        let indexes = roles().map(|role| role.modify_index).chain(policies);
+        // A sum would miss a deletion that another change makes up for.
+        indexes.fold(token.modify_index, |version, index| {
+            version.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(index)
+        })
+    }
+
     /// Returns a copy of the ACL tables with only one token, its roles and their policies. The
     /// token's secret is removed.
     pub(super) fn subset_for_token(&self, stored: &StoredToken) -> Self {

@@ -1,8 +1,11 @@
-//! The cluster ID, feature level, epochs, known datacenters and security profile.
+//! The cluster ID, feature level, epochs, known datacenters and security settings.
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use lictor_api::types::security::SecuritySettings;
+use lictor_api::{
+    default_policy::AclMode,
+    types::security::{Profile, SecuritySettings},
+};
 use serde::{Deserialize, Serialize};
 
 const MAX_EPOCHS: usize = 1024;
@@ -34,6 +37,51 @@ pub struct Cluster {
     pub is_from_consul: bool,
     #[serde(default, skip_serializing_if = "SecuritySettings::is_default")]
     pub security: Arc<SecuritySettings>,
+    #[serde(default, skip_serializing_if = "AccessDefaults::is_unknown")]
+    pub access_defaults: AccessDefaults,
+}
+
+/// The default policies that bind every agent of a datacenter. `None` is not recorded yet. In a
+/// command, it keeps the stored value.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct AccessDefaults {
+    /// The strictest settings among this datacenter's servers.
+    pub servers: Option<ServerDefaults>,
+    /// In a secondary, the ACL mode of the primary.
+    pub primary: Option<AclMode>,
+}
+
+/// The default policies in the configuration of a server.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ServerDefaults {
+    pub acls: AclMode,
+    /// Whether calls that match no intention are denied.
+    pub denies_calls: bool,
+}
+
+impl AccessDefaults {
+    fn is_unknown(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns these values after the command `change`.
+    #[must_use]
+    pub fn updated(self, change: Self) -> Self {
+        Self { servers: change.servers.or(self.servers), primary: change.primary.or(self.primary) }
+    }
+}
+
+impl ServerDefaults {
+    /// Returns the stricter value of each setting.
+    #[must_use]
+    pub fn stricter(self, other: Self) -> Self {
+        Self {
+            acls: self.acls.max(other.acls),
+            denies_calls: self.denies_calls || other.denies_calls,
+        }
+    }
 }
 
 /// The changes to config entries and ACL data under one leader.
@@ -49,6 +97,23 @@ pub(crate) struct Epoch {
 }
 
 impl Cluster {
+    /// Returns the weakest ACL mode that an agent of this datacenter may apply.
+    pub fn acl_mode(&self) -> AclMode {
+        let AccessDefaults { servers, primary } = self.access_defaults;
+        // 0.5.0 recorded no mode, but its strict profile needed a default deny.
+        let implied = match self.security.profile {
+            Profile::Strict => AclMode::Deny,
+            Profile::Consul => AclMode::Disabled,
+        };
+        servers.map_or(implied, |servers| servers.acls).max(primary.unwrap_or_default())
+    }
+
+    /// Returns whether ACLs deny by default. Otherwise every caller is an administrator, and some
+    /// security rules would protect nothing.
+    pub fn denies_by_default(&self) -> bool {
+        self.acl_mode() == AclMode::Deny
+    }
+
     pub fn has_epochs(&self) -> bool {
         !self.epochs.is_empty()
     }

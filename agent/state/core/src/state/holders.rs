@@ -39,11 +39,11 @@ pub struct HolderRow {
 /// The revocations that all proxies get. The catalog has those of pods.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Revoked {
-    /// Each ID has its [`HolderRow::withdrawn_at`].
+    /// Each ID has its [`HolderRow::withdrawn_at`], or 0 for a deleted token.
     pub by_service: OrdMap<Folded<ServiceName>, OrdMap<HolderId, u64>>,
     /// The subjects of the revoked intermediates.
     pub intermediates: OrdMap<HolderId, Bytes>,
-    /// At least the highest [`HolderRow::withdrawn_at`].
+    /// At least the highest index in [`Self::by_service`].
     pub last_withdrawal: u64,
 }
 
@@ -191,17 +191,22 @@ impl Holders {
     }
 
     fn index(&mut self, HolderRow { holder, withdrawn_at, .. }: &HolderRow) {
+        // Vault and Terraform delete tokens all the time. Like a logout, a deletion therefore
+        // drains only the Envoys that have the token's connections.
+        let is_deleted_token =
+            holder.cause == Some(Cause::Deleted) && matches!(holder.kind, HolderKind::Token { .. });
+        let withdrawn_at = if is_deleted_token { 0 } else { *withdrawn_at };
         self.tombstones += usize::from(holder.services.is_empty());
         self.global_tombstones.extend(global_tombstone(holder));
         for service in &holder.services {
             *self.rows_by_service.entry(service.clone()).or_default() += 1;
             if is_sent_to_all(holder) {
-                self.revoked.last_withdrawal = self.revoked.last_withdrawal.max(*withdrawn_at);
+                self.revoked.last_withdrawal = self.revoked.last_withdrawal.max(withdrawn_at);
                 self.revoked
                     .by_service
                     .entry(service.clone())
                     .or_default()
-                    .insert(holder.id, *withdrawn_at);
+                    .insert(holder.id, withdrawn_at);
             }
         }
         match (&holder.kind, holder.cause) {

@@ -107,7 +107,6 @@ impl Guards {
         Self { gateway: gateway.to_owned(), backends }
     }
 
-    /// Includes the refusals that the profile does not enforce.
     pub(crate) fn refusals(&self, state: &State, topics: &mut WatchSet) -> Vec<Refusal> {
         let entries = &state.config_entries;
         let mut guardians = BTreeMap::<String, BTreeSet<&str>>::new();
@@ -127,6 +126,9 @@ impl Guards {
                 let others = ahead.difference(passed).filter(|it| *it != backend);
                 let broken = others
                     .filter_map(|it| Some((conditions.broken_rule(&self.backends[*it])?, *it)))
+                    .filter(|(rule, _)| {
+                        *rule == Rule::GatewayJwt || state.cluster.denies_by_default()
+                    })
                     .min();
                 let Some((rule, guardian)) =
                     broken.filter(|it| !is_permitted(state, topics, it.0, source, target))
@@ -136,22 +138,21 @@ impl Guards {
                 let [gateway, backend, source, target, guardian] =
                     [&*self.gateway, backend, source, target, guardian].map(String::from);
                 refusals.push(Refusal { rule, gateway, backend, source, target, guardian });
-                !state.cluster.security.enforces(rule)
+                false
             });
         }
         refusals
     }
 
-    /// Returns the enforced refusals by backend. Each also covers the targets behind its own.
+    /// Returns the refusals by backend. Each also covers the targets behind its own.
     pub(crate) fn refused_targets(
         &self,
         state: &State,
         topics: &mut WatchSet,
     ) -> BTreeMap<String, RefusedTargets> {
         let mut by_backend = BTreeMap::<String, RefusedTargets>::new();
-        let refusals = self.refusals(state, topics).into_iter();
-        for refusal in refusals.filter(|it| state.cluster.security.enforces(it.rule)) {
-            let (Refusal { backend, target, .. }, violation) = (&refusal, refusal.violation(state));
+        for refusal in self.refusals(state, topics) {
+            let (Refusal { backend, target, .. }, violation) = (&refusal, refusal.violation());
             let refused = by_backend.entry(backend.clone()).or_default();
             let is_new = |_: &str, to: &str| to != backend && !refused.contains_key(to);
             let behind = walk(&state.config_entries, backend, target, is_new);
@@ -195,7 +196,7 @@ impl Conditions {
 }
 
 impl Refusal {
-    pub(crate) fn violation(&self, state: &State) -> Violation {
+    pub(crate) fn violation(&self) -> Violation {
         let Self { rule, gateway, backend, source, target, guardian } = self;
         let conditions = match rule {
             Rule::GatewayJwt => "JWT requirement or access rules",
@@ -206,7 +207,7 @@ impl Refusal {
         let problem = format!(
             "{source:?} forwards calls of the gateway {gateway:?} to {target:?}, which bypasses the {conditions} of {route}"
         );
-        state.cluster.security.traffic_violation(*rule, backend, problem)
+        rule.traffic_violation(backend, problem)
     }
 }
 

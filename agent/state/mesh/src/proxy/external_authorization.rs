@@ -8,7 +8,7 @@ use lictor_api::{
         catalog::Upstream,
         config_entry::{
             EnvoyExtension,
-            ext_authz::{EXT_AUTHZ, ExtAuthz, ExtAuthzTarget},
+            ext_authz::{EXT_AUTHZ, ExtAuthz, ExtAuthzTarget, failure_mode_allow},
         },
     },
 };
@@ -25,7 +25,7 @@ pub(super) struct DeclaredUpstreams<'a> {
 }
 
 /// Returns the authorization services that a proxy for `service` must ask. An extension that the
-/// proxy cannot use denies all traffic if it is `Required`, and is only logged otherwise.
+/// proxy cannot use denies all traffic unless it has `FailureModeAllow`.
 pub(super) fn compile(
     entries: &ConfigEntries,
     service: &str,
@@ -33,8 +33,9 @@ pub(super) fn compile(
     upstreams: DeclaredUpstreams<'_>,
 ) -> Vec<v1::ExternalAuthorization> {
     let compiled = ext_authz_extensions(entries, service).map(|extension| {
-        compile_extension(extension, is_http, upstreams)
-            .unwrap_or_else(|reason| unavailable(&reason, !extension.required))
+        compile_extension(extension, is_http, upstreams).unwrap_or_else(|reason| {
+            unavailable(&reason, failure_mode_allow(extension) == Some(true))
+        })
     });
     compiled.collect()
 }

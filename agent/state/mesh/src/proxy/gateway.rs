@@ -196,7 +196,7 @@ fn add_routes(
     let mut is_outdated = !options.supports_gateway_tls && routes.close_tls_features();
     let GatewayRoutes { mut listeners, mut virtual_hosts, backends, policies, tls, .. } = routes;
     listeners.iter_mut().for_each(|listener| listener.addresses.clone_from(&addresses));
-    restrict_trust(state, &mut listeners);
+    restrict_trust(&mut listeners);
     topics.add(Topic::ConfigKind(MESH.into()));
     gateway.settings = v1::Gateway {
         listeners,

@@ -11,7 +11,6 @@ use lictor_api::{
         catalog::{ConnectProxyConfig, ExposePath, NodeService},
         config_entry::MESH,
         kubernetes::{PodSettings, PortProtocols},
-        security::Rule,
     },
 };
 use lictor_core::state::{State, Topic, WatchSet};
@@ -36,7 +35,8 @@ pub(super) fn compile(
     merged: &ConnectProxyConfig,
     options: CompileOptions<'_>,
 ) -> InboundListener {
-    if state.cluster.security.enforces(Rule::PermissiveMode) {
+    // The `mesh` entry decides whether a pod may be permissive.
+    if registered.meta.contains_key(META_POD_UID) {
         topics.add(Topic::ConfigKind(MESH.into()));
     }
     let config = OpaqueConfig(&merged.config);
@@ -67,22 +67,18 @@ pub(super) fn compile(
 }
 
 fn compile_pod(state: &State, registered: &NodeService) -> Option<Pod> {
-    let (mut settings, security) = (PodSettings::of(registered)?, &state.cluster.security);
+    let mut settings = PodSettings::of(registered)?;
     let declared_ports = Vec::from_iter(settings.declared_ports());
-    let mut pod_ip_only_ports = Vec::new();
-    if security.enforces(Rule::LoopbackPorts) {
-        let ports = settings.service_only_ports(registered.proxy.local_service_port);
-        settings.service_ports.retain(|port| !ports.contains(port));
-        pod_ip_only_ports.extend(ports);
-    }
+    let service_only = settings.service_only_ports(registered.proxy.local_service_port);
+    settings.service_ports.retain(|port| !service_only.contains(port));
     Some(Pod {
         address: registered.address.clone(),
         is_transparent: settings.transparent,
         service_ports: settings.service_ports,
         foreign_ports: settings.foreign_ports,
-        pod_ip_only_ports,
+        pod_ip_only_ports: Vec::from_iter(service_only),
         declared_ports,
-        refuses_undeclared_ports: security.enforces(Rule::DeclaredPorts),
+        declared_ranges: settings.port_ranges,
         port_protocols: PortProtocols::of(registered),
         default_port_only: serves_default_port_only(registered),
         reports_refusals: false,

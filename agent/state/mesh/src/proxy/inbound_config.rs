@@ -44,7 +44,8 @@ pub struct Pod {
     /// Ports that the proxy must not dial on 127.0.0.1. May include the default port.
     pub pod_ip_only_ports: Vec<u16>,
     pub declared_ports: Vec<u16>,
-    pub refuses_undeclared_ports: bool,
+    /// The first and last port of each further range.
+    pub declared_ranges: Vec<(u16, u16)>,
     pub port_protocols: PortProtocols,
     /// Whether the proxy forwards connections only to the application's default port.
     pub default_port_only: bool,

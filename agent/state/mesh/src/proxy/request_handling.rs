@@ -15,10 +15,9 @@ use lictor_api::{
             GLOBAL, HttpRouteMatch, MESH, MeshConfig, ProxyDefaults, RouteRateLimit,
             ServiceDefaults,
         },
-        security::Rule,
     },
 };
-use lictor_core::state::{ConfigEntries, State, Topic, WatchSet};
+use lictor_core::state::{ConfigEntries, Topic, WatchSet};
 use serde_json::Value;
 
 use super::{
@@ -67,16 +66,6 @@ impl RequestHandling {
             external_authorization::compile(entries, service, inbound_http.is_some(), upstreams);
         let outbound = Self::outbound_only(entries, OpaqueConfig(&config));
         Self { inbound_http, external_authorization, ..outbound }
-    }
-
-    /// Makes every authorization service required, if the security profile demands it.
-    pub(super) fn with_profile(mut self, state: &State) -> Self {
-        if state.cluster.security.enforces(Rule::OptionalAuthorization) {
-            for service in &mut self.external_authorization {
-                service.allow_on_error = false;
-            }
-        }
-        self
     }
 
     /// Compiles the settings of a proxy that has no application behind it.

@@ -83,7 +83,7 @@ fn check_if_direct(
     is_shared.then(|| {
         let problem =
             format!("{service:?} and another service are both dialed directly at {address}");
-        state.cluster.security.violation(Rule::DirectAddress, service, problem)
+        Rule::DirectAddress.violation(service, problem)
     })
 }
 

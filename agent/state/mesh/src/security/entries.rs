@@ -36,14 +36,14 @@ pub fn check_entry_change(
     command: &Command,
 ) -> Vec<Violation> {
     if !OWNED_KINDS.contains(&kind) {
-        return Vec::from_iter(check_gateway(state, command));
+        return Vec::from_iter(check_gateway(command));
     }
     let mut violations = names::check(state, caller, resource_of(kind), name);
     if let Some(stored) = find_foreign_entry(state, caller, kind, name) {
         let other = names::spellings_of(stored).pop_first().unwrap_or_default();
-        violations.insert(0, names::other_spelling(state, Rule::NameSpelling, name, other));
+        violations.insert(0, names::other_spelling(Rule::NameSpelling, name, other));
     }
-    if is_administrator(caller) || violations.iter().any(|it| it.is_enforced) {
+    if is_administrator(caller) || !violations.is_empty() {
         return violations;
     }
     let mut next = state.clone();
@@ -64,10 +64,10 @@ pub fn check_entry_change(
     violations
 }
 
-fn check_gateway(state: &State, command: &Command) -> Option<Violation> {
+fn check_gateway(command: &Command) -> Option<Violation> {
     let Command::ConfigEntry(change) = command else { return None };
     let ConfigEntryCommand::Upsert { entry, .. } = &**change else { return None };
-    Some(Violation { affects_traffic: false, ..settings::check_trusted_proxies(state, entry)? })
+    Some(Violation { affects_traffic: false, ..settings::check_trusted_proxies(entry)? })
 }
 
 /// A `cas` index that does not match yet can match when the command is applied.
@@ -115,7 +115,7 @@ struct Change<'a> {
 
 impl Change<'_> {
     fn violation(&self, rule: Rule, problem: String) -> Violation {
-        self.state.cluster.security.violation(rule, self.name, problem)
+        rule.violation(self.name, problem)
     }
 
     fn old_and_new(&self) -> [Option<&ConfigEntry>; 2] {
@@ -139,12 +139,11 @@ impl Change<'_> {
         let name = self.name;
         let is_kept =
             |old| ext_authz_extensions(&self.next.config_entries, name).any(|it| it == old);
-        let requires_all = self.state.cluster.security.enforces(Rule::OptionalAuthorization);
-        let is_weakened = ext_authz_extensions(&self.state.config_entries, name)
-            .any(|it| (it.required || requires_all) && !is_kept(it));
+        let is_weakened =
+            ext_authz_extensions(&self.state.config_entries, name).any(|old| !is_kept(old));
         (is_weakened && !may_write(self.caller, Resource::Intention, name)).then(|| {
             let problem =
-                format!("the write changes or removes the required ext-authz of {name:?}");
+                format!("the write changes or removes the ext-authz extension of {name:?}");
             self.violation(Rule::RequiredAuthorization, problem)
         })
     }

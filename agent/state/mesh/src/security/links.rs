@@ -16,14 +16,13 @@ use lictor_core::{
 };
 
 /// Returns whether the caller is a gateway that may accept calls for `service` without `service:write`
-/// on it. In the profile `consul`, that permission selects the services of a gateway.
+/// on it.
 pub fn grants_server_certificate(state: &State, caller: &Caller, service: &str) -> bool {
     let link = state.catalog.link(service).filter(|it| it.name.as_str() == service);
-    state.cluster.security.is_strict()
-        && link.is_some_and(|link| {
-            caller.may(&Access::read_service(&link.name))
-                && gateways(state, link).any(|it| caller.may(&Access::Leaf { service: &it.name }))
-        })
+    link.is_some_and(|link| {
+        caller.may(&Access::read_service(&link.name))
+            && gateways(state, link).any(|it| caller.may(&Access::Leaf { service: &it.name }))
+    })
 }
 
 /// Unlike the catalog's links, this includes a service that `*` links once it has a destination.
@@ -39,7 +38,7 @@ pub(crate) fn check_addresses(state: &State, service: &str) -> Option<Violation>
     let address = addresses(link).find(|it| is_local_host(it))?;
     gateways(state, link).find(|it| !names(it, service))?;
     let problem = format!("the link \"*\" leads to the local address {address} of {service:?}");
-    Some(state.cluster.security.traffic_violation(Rule::WildcardLinks, service, problem))
+    Some(Rule::WildcardLinks.traffic_violation(service, problem))
 }
 
 /// Like [`check_addresses`], but only if no call can reach the service.
@@ -47,7 +46,7 @@ pub(crate) fn find_total_refusal(state: &State, service: &str) -> Option<Violati
     let link = state.catalog.link(service)?;
     let is_total =
         addresses(link).all(is_local_host) && gateways(state, link).all(|it| !names(it, service));
-    check_addresses(state, service).filter(|it| is_total && it.is_enforced)
+    check_addresses(state, service).filter(|_| is_total)
 }
 
 fn addresses(link: &Link) -> impl Iterator<Item = &str> {

@@ -53,7 +53,7 @@ pub(super) fn check_suffix(state: &State, name: &str) -> Option<Violation> {
     let problem = format!(
         "{name:?} belongs to the Kubernetes namespace {namespace:?}, so a prefix rule does not grant it"
     );
-    Some(state.cluster.security.violation(Rule::ReservedSuffix, name, problem))
+    Some(Rule::ReservedSuffix.violation(name, problem))
 }
 
 /// An entry proves ownership too, so nobody can lock the owner out while it has no instance.
@@ -66,7 +66,7 @@ fn check_spelling(state: &State, name: &str, is_own: impl Fn(&str) -> bool) -> O
     // A destination has a link instead of instances.
     let linked = state.catalog.link(name).filter(|it| it.destination.is_some());
     match registered_spellings(state, name).chain(linked.map(|it| it.name.as_str())).next() {
-        Some(other) => Some(other_spelling(state, Rule::NameSpelling, name, other)),
+        Some(other) => Some(other_spelling(Rule::NameSpelling, name, other)),
         None => check_entry_spelling(state, name, is_own),
     }
 }
@@ -81,7 +81,7 @@ pub(super) fn check_entry_spelling(
         return None;
     }
     if let Some(other) = configured_spellings(state, name).next() {
-        return Some(other_spelling(state, Rule::EntrySpelling, name, other));
+        return Some(other_spelling(Rule::EntrySpelling, name, other));
     }
     // Any team can name any source. Only lower case counts, so that no team can lock such a name.
     let lower_case = Some(fold(name)).filter(|it| !is_own(it))?;
@@ -91,14 +91,14 @@ pub(super) fn check_entry_spelling(
     let problem = format!(
         "{name:?} is the same service as the source {lower_case:?} of an intention (see lictor intention match -source)"
     );
-    Some(state.cluster.security.violation(Rule::EntrySpelling, name, problem))
+    Some(Rule::EntrySpelling.violation(name, problem))
 }
 
-pub(super) fn other_spelling(state: &State, rule: Rule, name: &str, other: &str) -> Violation {
+pub(super) fn other_spelling(rule: Rule, name: &str, other: &str) -> Violation {
     let problem = format!(
         "{name:?} is the same service as the existing {other:?}, so its token needs permission for both"
     );
-    state.cluster.security.violation(rule, name, problem)
+    rule.violation(name, problem)
 }
 
 pub(super) fn registered_spellings<'a>(

@@ -16,7 +16,6 @@ use lictor_api::{
         catalog::{NodeService, ServiceKind},
         config_entry::{MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS},
         kubernetes::{NamedPort, PodSettings, ServiceRoute},
-        security::Rule,
     },
 };
 use lictor_core::state::{State, Topic, WatchSet, changed_keys};
@@ -55,12 +54,8 @@ impl ProtectedAddresses {
     }
 }
 
-/// Like [`find`], but the result is empty unless the profile enforces the rule.
-pub fn find_enforced(state: &State, topics: &mut WatchSet) -> ByCluster {
-    topics.add(Topic::Replication);
-    if !state.cluster.security.enforces(Rule::PlaintextFallback) {
-        return ByCluster::new();
-    }
+/// Like [`find`], and also adds the topics on which the result depends.
+pub fn find_watched(state: &State, topics: &mut WatchSet) -> ByCluster {
     topics.add(Topic::Mesh);
     for kind in [MESH, PROXY_DEFAULTS, SERVICE_DEFAULTS] {
         topics.add(Topic::ConfigKind(kind.into()));

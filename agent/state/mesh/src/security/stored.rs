@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use lictor_api::{
     contract::META_POD_UID,
+    envoy_settings::static_resource_keys,
     types::{
-        config_entry::{ConfigEntry, SERVICE_RESOLVER},
-        kubernetes::PodSettings,
+        catalog::ServiceKind,
+        config_entry::{ConfigEntry, GLOBAL, ProxyDefaults, SERVICE_RESOLVER},
         security::{Rule, Violation},
     },
 };
@@ -22,7 +23,7 @@ use crate::{
 /// Returns the violations of the rules that refuse calls. The result is not filtered by ACLs.
 pub fn in_traffic(Inspection { state, is_expired, .. }: Inspection<'_>) -> Vec<Violation> {
     let refusals = all_refusals(state).take_while(|_| !is_expired());
-    let mut violations = Vec::from_iter(refusals.map(|it| it.violation(state)));
+    let mut violations = Vec::from_iter(refusals.map(|it| it.violation()));
     for entry in state.config_entries.list(SERVICE_RESOLVER).take_while(|_| !is_expired()) {
         if let ConfigEntry::ServiceResolver(resolver) = &**entry {
             violations.extend(subset_share::check(state, resolver));
@@ -46,27 +47,52 @@ fn check_pod_gateway(state: &State, name: &str) -> Option<Violation> {
         let problem = format!("the Gateway {name:?} has no trusted proxies for the PROXY protocol");
         Violation {
             fix: "set the annotation lictor.dev/gateway-trusted-proxies".to_owned(),
-            ..state.cluster.security.traffic_violation(Rule::TrustedProxies, name, problem)
+            ..Rule::TrustedProxies.traffic_violation(name, problem)
         }
     })
 }
 
-/// Only the sidecar sees where the application listens, so it reports the calls that the enforced
-/// rule refuses.
-fn check_loopback_ports(state: &State, service: &str) -> Option<Violation> {
-    let security = &state.cluster.security;
-    if security.enforces(Rule::LoopbackPorts) {
-        return None;
+/// Returns the entries that work differently than in Consul, depending on a gateway's flags or on an
+/// outage. A running proxy reports the refusals itself.
+pub fn in_imported_entries(state: &State) -> Vec<Violation> {
+    let check = |entry| {
+        settings::check_key_files(state, entry)
+            .into_iter()
+            .chain(settings::check_authorization(entry))
+    };
+    state.config_entries.all().flat_map(|entry| check(entry)).collect()
+}
+
+/// Returns the static listeners and clusters that `connect envoy` omits from a bootstrap.
+/// `allows_overrides` tells whether a node's agent has the exception.
+pub fn in_bootstraps(state: &State, allows_overrides: impl Fn(&str) -> bool) -> Vec<Violation> {
+    if !state.cluster.denies_by_default() {
+        return Vec::new();
     }
-    let port = state.catalog.connect_instances(service).find_map(|it| {
-        let default_port = it.service.proxy.local_service_port;
-        PodSettings::of(it.service)?.service_only_ports(default_port).pop_first()
-    })?;
-    let problem = format!(
-        "a pod of {service:?} does not declare its Service's target port {port}, which matters if it \
-         listens only on 127.0.0.1"
-    );
-    Some(security.traffic_violation(Rule::LoopbackPorts, service, problem))
+    let defaults = state.config_entries.find::<ProxyDefaults>(GLOBAL);
+    let mut shared = defaults.and_then(|entry| static_resource_keys(&entry.config).pop());
+    let (mut violations, mut reported) = (Vec::new(), BTreeSet::new());
+    for instance in state.catalog.instances() {
+        let (proxy, node) = (instance.service, instance.node.name.as_str());
+        if proxy.kind != ServiceKind::ConnectProxy || proxy.meta.contains_key(META_POD_UID) {
+            continue;
+        }
+        let (name, own) = (proxy.service.as_str(), static_resource_keys(&proxy.proxy.config).pop());
+        if own.or(shared).is_none() || allows_overrides(node) {
+            continue;
+        }
+        if let Some(key) = shared.take() {
+            let problem =
+                format!("proxy-defaults sets {key}, which the node {node} does not allow");
+            violations.push(Rule::EnvoyBootstrap.violation("", problem));
+        }
+        if let Some(key) = own.filter(|_| reported.insert(name)) {
+            let problem =
+                format!("the proxy {name:?} sets {key}, which the node {node} does not allow");
+            violations.push(Rule::EnvoyBootstrap.violation(name, problem));
+        }
+    }
+    violations
 }
 
 /// Returns the registrations that only some tokens may repeat. The catalog does not know their tokens.
@@ -76,7 +102,6 @@ pub fn in_catalog(Inspection { state, is_expired, .. }: Inspection<'_>) -> Vec<V
         catalog.service_names().map(|it| service_key(it)).chain(mesh.services().cloned());
     for service in BTreeSet::from_iter(services).iter().take_while(|_| !is_expired()) {
         let service = service.as_str();
-        violations.extend(check_loopback_ports(state, service));
         let instances =
             catalog.service_instances(service).chain(catalog.connect_instances(service));
         // The operator may register anything.
@@ -86,15 +111,11 @@ pub fn in_catalog(Inspection { state, is_expired, .. }: Inspection<'_>) -> Vec<V
             continue;
         }
         violations.extend(machines.find_map(|it| check_mesh_gateway(state, it.service)));
-        if !state.cluster.security.enforces(Rule::EnvoyBootstrap) {
-            let mut own = catalog.service_instances(service);
-            violations.extend(own.find_map(|it| settings::check_bootstrap(state, it.service)));
-        }
         violations.extend(names::check_suffix(state, service));
         let mut spellings =
             BTreeSet::from_iter(names::registered_spellings(state, service)).into_iter();
         violations.extend(spellings.next().and_then(|name| match spellings.next() {
-            Some(other) => Some(names::other_spelling(state, Rule::NameSpelling, name, other)),
+            Some(other) => Some(names::other_spelling(Rule::NameSpelling, name, other)),
             None => names::check_entry_spelling(state, name, |it| it == name),
         }));
         if direct_addresses::is_direct(state, service) {
@@ -110,11 +131,10 @@ pub(crate) fn write_warnings(inspection: Inspection<'_>, entry: &ConfigEntry) ->
     let mut refusals = refusals_with(state, entry);
     refusals
         .retain(|it| [&it.gateway, &it.source].iter().all(|it| inspection.may_read_service(it)));
-    let mut violations = Vec::from_iter(refusals.iter().map(|it| it.violation(state)));
+    let mut violations = Vec::from_iter(refusals.iter().map(|it| it.violation()));
     if let ConfigEntry::ServiceResolver(resolver) = entry {
         violations.extend(subset_share::check(state, resolver));
     }
-    violations.extend(settings::check_authorization(state, entry));
-    let enforced = violations.iter().filter(|it| it.is_enforced);
-    enforced.map(|it| lictor_validation::printable(&it.to_string())).collect()
+    violations.extend(settings::check_authorization(entry));
+    violations.iter().map(|found| lictor_validation::printable(&found.to_string())).collect()
 }

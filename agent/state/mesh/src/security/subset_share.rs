@@ -52,5 +52,5 @@ pub(crate) fn check(state: &State, resolver: &ServiceResolver) -> Option<Violati
     let problem = format!(
         "the subsets of {name:?} exceed its share of a gateway, which omits {first:?} and all later ones"
     );
-    Some(state.cluster.security.traffic_violation(Rule::SubsetShare, name, problem))
+    Some(Rule::SubsetShare.traffic_violation(name, problem))
 }

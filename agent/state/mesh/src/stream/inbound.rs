@@ -98,7 +98,10 @@ fn pod_message(pod: Pod) -> v1::Pod {
         pod_ip_only_ports: pod.pod_ip_only_ports.into_iter().map(u32::from).collect(),
         declared_ports: Some(v1::DeclaredPorts {
             ports: pod.declared_ports.into_iter().map(u32::from).collect(),
-            enforced: pod.refuses_undeclared_ports,
+            enforced: pod.declared_ranges.is_empty(),
+            ranges: (pod.declared_ranges.into_iter())
+                .map(|(first, last)| v1::PortRange { first: first.into(), last: last.into() })
+                .collect(),
         }),
         default_port_only: pod.default_port_only,
         permissive: pod.is_permissive,

@@ -12,7 +12,7 @@ use lictor_api::{
         catalog::ConnectProxyConfig,
         config_entry::{
             ConfigEntry, EnvoyExtension, GLOBAL, ProxyDefaults, ServiceDefaults,
-            ext_authz::{EXT_AUTHZ, ExtAuthz},
+            ext_authz::{EXT_AUTHZ, ExtAuthz, failure_mode_allow},
         },
     },
 };
@@ -75,18 +75,6 @@ pub fn lost_proxy_restrictions(
     lost
 }
 
-/// Returns whether `entry` has an authorization check that only current sidecars enforce. Earlier
-/// ones cannot send a request body, and let requests pass unless the extension is required.
-pub fn needs_current_sidecars(entry: &ConfigEntry) -> bool {
-    let extensions = match entry {
-        ConfigEntry::ProxyDefaults(defaults) => &defaults.envoy_extensions,
-        ConfigEntry::ServiceDefaults(defaults) => &defaults.envoy_extensions,
-        _ => return false,
-    };
-    let optional = extensions.iter().filter(|it| it.name == EXT_AUTHZ && !it.required);
-    optional.filter_map(|it| ExtAuthz::parse(it).ok()).any(|it| it.settings.request_body.is_some())
-}
-
 /// Reports an authorization service that needs HTTP, if the entry's protocol is TCP.
 pub(super) fn http_authorization_fault(
     entries: &ConfigEntries,
@@ -112,8 +100,10 @@ fn extension_fault(extension: &EnvoyExtension) -> Option<String> {
         return is_restricting_extension(name, extension.required)
             .then(|| format!("the extension {name:?} does not run, so traffic passes without it"));
     }
-    let effect =
-        if extension.required { "all traffic is denied" } else { "traffic passes unchecked" };
+    let effect = match failure_mode_allow(extension) {
+        Some(true) => "traffic passes unchecked",
+        _ => "all traffic is denied",
+    };
     let body = match ExtAuthz::parse(extension) {
         Ok(parsed) => parsed.settings.request_body?,
         Err(error) => return Some(format!("{EXT_AUTHZ} does not run, so {effect}: {error}")),

@@ -46,6 +46,7 @@ pub(super) fn connect(
             .default_intention_policy
             .as_ref()
             .is_some_and(|it| !it.is_empty()),
+        allows_bootstrap_overrides: config.allow_bootstrap_overrides.unwrap_or(false),
         bootstrap_entries: entries(&source.config_entries.bootstrap)?,
     })
 }

@@ -1,5 +1,6 @@
 //! ACL settings.
 
+use lictor_api::default_policy::AclMode;
 use std::{fmt, time::Duration};
 
 use lictor_api::types::acl::Token;
@@ -95,4 +96,11 @@ pub struct AgentTokens {
     /// Used to replicate config entries and ACL data from the primary datacenter.
     /// `key: acl.tokens.replication`
     pub replication: Option<Secret>,
+}
+
+impl Acl {
+    /// Returns the configured mode. The cluster's applies instead if it is stricter.
+    pub fn mode(&self) -> AclMode {
+        AclMode::new(self.enabled, self.default_allow)
+    }
 }

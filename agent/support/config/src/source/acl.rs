@@ -78,7 +78,8 @@ section! {
 section! {
     /// Tokens that this agent uses.
     AclTokensSource {
-        /// Secret of the first management token, which is created when a new cluster starts.
+        /// Secret of a management token. The cluster creates each secret once, so a deleted token
+        /// stays deleted.
         initial_management: Option<Secret> {
             default: "none: `lictor acl bootstrap` creates one", bounds: "any string",
             reload: Restart, example: r#""6a1253d2-1785-24fd-91c2-f8e78c745511""#

@@ -167,7 +167,7 @@ section! {
             default: "none", bounds: "names without `*` that do not begin with `server.`",
             reload: Restart, example: r#"["agent.example"]"#
         },
-        /// Domains in which client agents may request DNS names under the strict profile.
+        /// Domains in which client agents may request DNS names while ACLs deny by default.
         dns_suffixes: Vec<String> {
             default: "none", bounds: "servers only; DNS names without `*` or a leading dot",
             reload: Restart, example: r#"["nodes.example"]"#

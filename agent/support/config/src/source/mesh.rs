@@ -28,6 +28,11 @@ section! {
             default: "true", bounds: "none; always enabled with `auto_encrypt.allow_tls`",
             reload: Restart, example: "false"
         },
+        /// Applies `envoy_extra_static_listeners_json` and `envoy_extra_static_clusters_json` to this
+        /// agent's Envoys although ACLs deny by default. Such listeners can bypass intentions.
+        allow_bootstrap_overrides: Option<bool> {
+            default: "false", bounds: "none", reload: Restart, example: "true"
+        },
         /// CA provider of a new cluster.
         ca_provider: Option<String> {
             default: "consul", bounds: "`consul` (built in) or `vault`", reload: Restart,

@@ -65,7 +65,6 @@ fn change_of(row: &KeyPath) -> Option<[RuntimeConfig; 2]> {
         [small(false), with(small(false), example(row))],
         // `acl.default_policy` requires `acl.enabled`.
         [with_acls(), with(with_acls(), example(row))],
-        [with_profile(), with(with_profile(), example(row))],
     ]
     .iter()
     .filter_map(|[old, new]| Some([built(old).ok()?, built(new).ok()?]))
@@ -80,13 +79,6 @@ fn change_of(row: &KeyPath) -> Option<[RuntimeConfig; 2]> {
 fn with_acls() -> Value {
     let mut document = small(true);
     document["acl"] = json!({"enabled": true});
-    document
-}
-
-/// The other keys of `security` require `profile`.
-fn with_profile() -> Value {
-    let mut document = small(true);
-    document["security"] = json!({"profile": "consul"});
     document
 }
 

@@ -126,7 +126,7 @@ metrics! {
     /// Current replication warnings in this datacenter, such as an independent secondary or
     /// conflicting primaries. Leader of a federated datacenter only.
     gauge Count "lictor.replication.warnings" => REPLICATION_WARNINGS [];
-    /// Requests that break a rule of the security profile. `result` is `refused` or `accepted`.
+    /// Requests that break a security rule. `result` is always `refused`.
     counter Count "lictor.security.violations" => SECURITY_VIOLATIONS ["rule", "result"];
     /// Packets that could not be sent to statsd or DogStatsD.
     counter Count "lictor.statsd.send_errors" => (statsd::SEND_ERRORS) [];

@@ -161,8 +161,23 @@ fn settings_list_the_ports_of_all_selecting_services() {
         foreign_ports: Vec::new(),
         own_ports: vec![7000, 8080],
         auxiliary_ports: vec![9102],
+        port_ranges: Vec::new(),
     };
     assert_eq!(proxy_settings(desired), [expected]);
+}
+
+#[test]
+fn settings_have_the_annotated_port_ranges() {
+    let (web, nodes) = (service("shop"), BTreeSet::new());
+    for (text, expected) in [("4369, 9100-9200", vec![(4369, 4369), (9100, 9200)]), ("1-", vec![])]
+    {
+        let mut pod = pod("web-0", "shop", json!({}));
+        let annotations =
+            std::sync::Arc::make_mut(&mut pod).metadata.annotations.get_or_insert_default();
+        annotations.insert("lictor.dev/inbound-port-ranges".to_owned(), text.to_owned());
+        let desired = desired_state(&pod, None, context(&[&*web], &nodes), &mut Owners::new());
+        assert_eq!(proxy_settings(desired)[0].port_ranges, expected);
+    }
 }
 
 #[test]

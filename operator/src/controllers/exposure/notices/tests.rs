@@ -47,6 +47,11 @@ impl Cluster {
         self.rules.record_mtls_mode(&ConfigEntry::read(entry).unwrap());
     }
 
+    fn allow_permissive_mode(&mut self) {
+        let mesh = json!({"Kind": "mesh", "AllowEnablingPermissiveMutualTLS": true});
+        self.rules.record_mtls_mode(&ConfigEntry::read(mesh).unwrap());
+    }
+
     /// Returns all warnings as `REASON: NOTE` lines.
     fn warnings(&self) -> String {
         let notices = find_exposure_warnings(&self.pods, &self.rules, &self.config);
@@ -79,6 +84,7 @@ fn ports_are_reported_only_while_they_are_open() {
     assert_eq!(cluster.warnings(), "", "there are no pods");
     cluster.set_pod(transparent_pod("20000,20200"), "ClusterIP");
     assert_eq!(cluster.warnings(), "");
+    cluster.allow_permissive_mode();
     cluster.set_mode("proxy-defaults", "global", "permissive");
     cluster.assert_only_warning("PortsOpen", "permissive mode");
     cluster.set_mode("service-defaults", "db", "strict");
@@ -96,15 +102,12 @@ fn ports_are_reported_only_while_they_are_open() {
 }
 
 #[test]
-fn permissive_mode_without_permission_opens_no_port_under_strict() {
+fn permissive_mode_without_permission_opens_no_port() {
     let mut cluster = Cluster::with_intentions("shop", "db");
     cluster.set_pod(transparent_pod("20000"), "ClusterIP");
     cluster.set_mode("service-defaults", "db", "permissive");
-    assert!(cluster.rules.lacks_permission());
-    cluster.rules.requires_permission = true;
     assert_eq!(cluster.warnings(), "");
-    let mesh = json!({"Kind": "mesh", "AllowEnablingPermissiveMutualTLS": true});
-    cluster.rules.record_mtls_mode(&ConfigEntry::read(mesh).unwrap());
+    cluster.allow_permissive_mode();
     cluster.assert_only_warning("PortsOpen", "permissive mode");
 }
 
@@ -138,6 +141,7 @@ fn external_services_are_reported_only_while_their_target_port_requires_mtls() {
         }
         cluster.set_pod(transparent_pod("20000"), service_type);
         cluster.assert_only_warning("ExternalTrafficRefused", "target ports: 5432;");
+        cluster.allow_permissive_mode();
         cluster.set_mode("service-defaults", "db", "permissive");
         assert_eq!(cluster.warnings(), "");
     }
@@ -178,6 +182,7 @@ fn scraped_service_is_reported_only_while_its_metrics_port_requires_mtls() {
         cluster.set_pod_and_service(transparent_pod("20000"), &service("true", port));
         cluster.assert_only_warning("MetricsUnreachable", expected);
     }
+    cluster.allow_permissive_mode();
     cluster.set_mode("service-defaults", "db", "permissive");
     assert_eq!(cluster.warnings(), "");
 }

@@ -29,7 +29,7 @@ fn reads_grpc_service_from_hcl_blocks_with_any_key_spelling() {
     };
     let target = ExtAuthzTarget::Service("authz".to_owned());
     assert_eq!(parse_arguments(&arguments, true), Ok(ExtAuthz { target, settings }));
-    assert!(parse_arguments(&arguments, false).unwrap().settings.allow_on_error);
+    assert!(!parse_arguments(&arguments, false).unwrap().settings.allow_on_error);
 }
 
 #[test]

@@ -221,11 +221,11 @@ fn warning_is_short_printable_ascii_for_any_keys() {
 }
 
 #[test]
-fn only_a_required_extension_is_rejected() {
+fn unknown_extension_is_rejected_only_if_it_is_required() {
     for (kind, name) in [(SERVICE_DEFAULTS, "web"), (PROXY_DEFAULTS, "global")] {
         let entry = |required: Value| {
             let extensions = json!([{"name": "builtin/lua"},
-                {"name": "builtin/ext-authz", "required": required}]);
+                {"name": "builtin/wasm", "required": required}]);
             ConfigEntry::read(json!({"kind": kind, "name": name, "envoy_extensions": extensions}))
                 .unwrap()
         };
@@ -233,7 +233,7 @@ fn only_a_required_extension_is_rejected() {
         assert!(entry(json!(false)).unapplied().is_some());
         for required in [json!(true), json!("true"), json!(1)] {
             let error = entry(required).check_required_extensions().unwrap_err().to_string();
-            let expected = "EnvoyExtensions[1] (\"builtin/ext-authz\") is Required";
+            let expected = "EnvoyExtensions[1] (\"builtin/wasm\") is Required";
             assert!(error.starts_with(expected), "{error}");
         }
     }

@@ -395,38 +395,30 @@ fn summary_claims_a_connection_only_if_the_upstream_is_known() {
 }
 
 #[test]
-fn pod_findings_follow_the_security_profile() {
-    for (profile, expected) in [("consul", "permissive mode"), ("strict", "loopback-ports")] {
+fn permissive_mode_counts_only_while_the_mesh_entry_allows_it() {
+    for is_forbidden in [false, true] {
         let mut facts = healthy_facts();
         facts.mtls = from_json(json!({
             "service_defaults": [{"Name": "db", "MutualTLSMode": "permissive"}],
-            "mesh_forbids_permissive": true, "security": {"Profile": profile},
+            "mesh_forbids_permissive": is_forbidden,
         }));
-        assert_eq!(facts.mtls.is_permissive("db"), profile == "consul");
-        let mut pod = json!(pod_proxy("transparent", "db"));
-        pod["Service"]["Proxy"]["Config"] = json!({"lictor_pod": {"service_ports": [80]}});
-        facts.destination.endpoints = Ok(vec![from_json(pod)]);
-        assert!(explain_summary(&facts).contains(expected), "{profile}");
+        facts.destination.endpoints = Ok(vec![pod_proxy("transparent", "db")]);
+        assert_eq!(explain_summary(&facts).contains("permissive mode"), !is_forbidden);
     }
 }
 
 #[test]
 fn denied_calls_reach_an_open_port_unless_the_caller_refuses_them() {
-    for (profile, mode, expected) in [
-        ("consul", "", Verdict::Warning),
-        ("strict", "", Verdict::Broken),
-        ("strict", "permissive", Verdict::Warning),
-    ] {
+    for (mode, expected) in [("", Verdict::Broken), ("permissive", Verdict::Warning)] {
         let (verdict, text) = worst_finding(|facts| {
             facts.allowed = Ok(from_json(json!({"Allowed": false})));
             facts.source.endpoints = Ok(vec![pod_proxy("transparent", "web")]);
             facts.destination.endpoints = Ok(vec![pod_proxy("direct", "db")]);
             facts.mtls = from_json(json!({
                 "service_defaults": [{"Name": "db", "MutualTLSMode": mode}],
-                "security": {"Profile": profile},
             }));
         });
-        assert_eq!(verdict, expected, "{profile} {mode}: {text}");
+        assert_eq!(verdict, expected, "{mode}: {text}");
     }
 }
 

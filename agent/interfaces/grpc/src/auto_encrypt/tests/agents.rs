@@ -8,7 +8,6 @@ use lictor_api::server::{
     PROTOCOL_VERSION,
     v1::{self, forward_client::ForwardClient, peer_client::PeerClient, raft_client::RaftClient},
 };
-use lictor_api::types::security::Profile;
 use lictor_app::Running;
 use lictor_config::runtime::{Listen, TlsProtocol};
 use lictor_http::{Api, Peer, Request};
@@ -68,18 +67,6 @@ impl TestServer {
             expect: 1,
             started: 1,
         }]
-    }
-
-    pub(crate) async fn set_strict(&self, except: &[Rule]) {
-        let except = except.iter().map(|it| it.name().to_owned()).collect();
-        let settings = SecuritySettings { profile: Profile::Strict, except, ..<_>::default() };
-        let (agent, deadline) = (self.running.agent(), Instant::now() + Duration::from_secs(20));
-        // The profile is stored only after the leader has raised the feature level.
-        while *agent.store.snapshot().cluster.security != settings {
-            assert!(Instant::now() < deadline, "the profile is not stored");
-            agent.server().unwrap().store_security_profile(settings.clone()).await.unwrap();
-            tokio::task::yield_now().await;
-        }
     }
 
     pub(crate) async fn stop(self) {
@@ -215,27 +202,12 @@ async fn signs_unless_cluster_id_differs() {
     server.stop().await;
 }
 
-#[tokio::test]
-async fn strict_profile_signs_only_listed_suffixes() {
-    let ca = Ca::new();
-    let server = TestServer::start(&ca, |config| {
-        allow_tls(config);
-        config.auto_encrypt.dns_suffixes = vec!["nodes.test".to_owned()];
-    })
-    .await;
-    let (signing, _) = signing_servers(&ca, &server);
-    signing.sign(request("b", &["b.bank.test"])).await.unwrap();
-    assert_eq!(server.running.agent().violations.recent(false)[0].rule, "auto-encrypt-names");
-
-    server.set_strict(&[]).await;
-    signing.sign(request("b", &["b", "localhost", "b.Nodes.test"])).await.unwrap();
-    for name in ["b.bank.test", "b.othernodes.test"] {
-        let error = signing.sign(request("b", &[name])).await.unwrap_err().to_string();
-        assert!(error.contains(name) && error.contains("dns_suffixes"), "{error}");
-    }
-    server.set_strict(&[Rule::AutoEncryptNames]).await;
-    signing.sign(request("b", &["b.bank.test"])).await.unwrap();
-    server.stop().await;
+#[test]
+fn removes_names_outside_the_listed_suffixes() {
+    let names = ["b", "b.bank.test", "localhost", "b.Nodes.test", "b.othernodes.test"];
+    let mut request = request("b", &names);
+    retain_allowed_domains(&mut request, &["nodes.test".to_owned()]);
+    assert_eq!(request.dns_san, ["b", "localhost", "b.Nodes.test"]);
 }
 
 #[test]

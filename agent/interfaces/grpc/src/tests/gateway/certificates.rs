@@ -107,21 +107,13 @@ async fn certificate_has_the_names_that_the_stream_announces() {
 
 #[tokio::test]
 async fn certificate_omits_the_published_names_of_other_servers() {
-    use lictor_api::{contract::META_SERVER_NAMES, types::security};
+    use lictor_api::contract::META_SERVER_NAMES;
     use lictor_core::state::Topic;
     let other = TestAgent::start_with(|config| {
         config.tls.auto_names = vec!["a.test".to_owned(), "b.test".to_owned()];
     })
     .await;
-    let strict =
-        security::SecuritySettings { profile: security::Profile::Strict, ..<_>::default() };
-    let supported = other.running.agent().store.wait_for(|state, topics| {
-        topics.add(Topic::Replication);
-        Server::needs_security_profile(state, &strict).then_some(())
-    });
     let limit = std::time::Duration::from_secs(10);
-    tokio::time::timeout(limit, supported).await.unwrap();
-    other.raft_server().propose(Command::SetSecurityProfile(strict)).await.unwrap();
     let published = other.running.agent().store.wait_for(|state, topics| {
         topics.add(Topic::Nodes);
         state.catalog.nodes().find_map(|it| it.meta.get(META_SERVER_NAMES).cloned())

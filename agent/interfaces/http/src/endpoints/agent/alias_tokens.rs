@@ -3,14 +3,18 @@
 
 use lictor_api::{
     Secret, ServiceName,
+    names::prefix,
     types::{
         acl::ANONYMOUS_SECRET,
         agent::{CheckDefinition, ServiceDefinition},
+        security::Rule,
     },
 };
 use lictor_core::acl::{Access, Caller, Principal};
 
-use crate::endpoints::{Context, HttpError, Request, security::alias_checks};
+use crate::endpoints::{Context, HttpError};
+
+const MAX_QUOTED_BYTES: usize = 256;
 
 /// Returns `presented`, or else the default or anonymous token. The result is empty if no ACL token
 /// determines the caller's permissions.
@@ -41,34 +45,17 @@ pub(super) fn set_in_service(service: &mut ServiceDefinition, token: &Secret) {
 /// Applies the rule `alias-checks` to a service and its sidecar. Both may alias that service.
 pub(super) fn authorize_service(
     cx: &Context,
-    request: &Request,
     service: &ServiceDefinition,
 ) -> Result<(), HttpError> {
     let own = if service.id.is_empty() { service.name.as_str() } else { service.id.as_str() };
     let sidecar = service.connect.as_ref().and_then(|it| it.sidecar_service.as_deref());
     let checks =
         [service].into_iter().chain(sidecar).flat_map(|it| it.check.iter().chain(&it.checks));
-    checks
-        .filter(|it| it.alias_service.as_str() != own)
-        .try_for_each(|it| authorize_alias(cx, request, &service.name, it))
+    checks.filter(|it| it.alias_service.as_str() != own).try_for_each(|it| authorize_check(cx, it))
 }
 
-pub(super) fn authorize_check(
-    cx: &Context,
-    request: &Request,
-    check: &CheckDefinition,
-) -> Result<(), HttpError> {
-    let table = cx.agent.local.snapshot();
-    let owner = table.service(check.service_id.as_str()).map(|it| it.service.service.clone());
-    authorize_alias(cx, request, &owner.unwrap_or_default(), check)
-}
-
-fn authorize_alias(
-    cx: &Context,
-    request: &Request,
-    owner: &ServiceName,
-    check: &CheckDefinition,
-) -> Result<(), HttpError> {
+/// Applies the rule `alias-checks` to one check.
+pub(super) fn authorize_check(cx: &Context, check: &CheckDefinition) -> Result<(), HttpError> {
     let (agent, node, id) = (&cx.agent, &check.alias_node, check.alias_service.as_str());
     let is_local = node.is_empty() || node.eq_ignore_ascii_case(&agent.local.node().name);
     if id.is_empty() || !is_local {
@@ -82,5 +69,7 @@ fn authorize_alias(
     if cx.authorize(&Access::read_service(&name)).is_ok() {
         return Ok(());
     }
-    alias_checks::enforce(cx, request, owner, id)
+    let id = prefix(id, MAX_QUOTED_BYTES);
+    let problem = format!("an alias check reveals the health of the instance {id:?}");
+    cx.enforce(|_| vec![Rule::AliasChecks.violation("", problem)])
 }

@@ -53,7 +53,7 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
     if let Some(old) = cx.agent.local.snapshot().check(&id) {
         authorize_owner(&cx, &old.check.service_id)?;
     }
-    alias_tokens::authorize_check(&cx, &request, &definition)?;
+    alias_tokens::authorize_check(&cx, &definition)?;
     cx.enforce_local_shares().await?;
     change(&cx, move |local| local.register_check(definition, Source::Http)).await
 }

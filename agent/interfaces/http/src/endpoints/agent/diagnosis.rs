@@ -4,8 +4,12 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use lictor_api::types::security::Rule;
 use lictor_membership::Pool;
-use lictor_node::{Agent, security_warnings::security_warnings};
+use lictor_node::{
+    Agent,
+    security_warnings::{SecurityWarning, security_warnings},
+};
 use lictor_server::ca::CaError;
 use serde_json::{Value, json};
 
@@ -35,7 +39,12 @@ pub(super) async fn collect_diagnostics(agent: &Agent) -> Result<Value, HttpErro
     // Kubernetes cluster cannot reach the operator's webhook and do not use cluster DNS.
     let cluster = config.kubernetes.as_ref().filter(|cluster| cluster.servers_run_in_cluster());
     let operator = cluster.map(|cluster| cluster.operator_service_account.clone());
-    let doors = security_warnings(&config, is_encrypted).into_iter();
+    let omitted = agent.tls.omitted_names(&config).into_iter().map(|name| SecurityWarning {
+        name: "auto_encrypt",
+        open: format!("this agent's certificate lacks the name {name:?} (rule auto-encrypt-names)"),
+        close: format!("{}; it must also start with the node's name", Rule::AutoEncryptNames.fix()),
+    });
+    let doors = security_warnings(&config, is_encrypted).into_iter().chain(omitted);
     let doors: Vec<Value> = doors
         .map(|door| json!({ "Name": door.name, "Open": door.open, "Close": door.close }))
         .collect();

@@ -6,14 +6,12 @@ use lictor_api::{
     GoDuration, ServiceId,
     contract::META_POD_UID,
     envoy_settings::{
-        ANY_PROXY, BOOTSTRAP_PARAMETER, NEEDS_TICKET_FIELD, RESTRICTED_FIELD, TICKET_FIELD,
-        TICKET_PARAMETER,
+        ANY_PROXY, BOOTSTRAP_PARAMETER, RESTRICTED_FIELD, TICKET_FIELD, TICKET_PARAMETER,
     },
     go::{self, parse_bool},
     types::{
         agent::{AgentService, ServiceDefinition},
         catalog::{NodeService, Weights},
-        security::Rule,
     },
 };
 use lictor_core::acl::Access;
@@ -62,8 +60,7 @@ pub(crate) async fn get(cx: Context, request: Request) -> Result<Response, HttpE
         let mut row = AgentService::new(&local.service, &datacenter);
         if request.has(BOOTSTRAP_PARAMETER) {
             return Response::json(&serde_json::json!({
-                RESTRICTED_FIELD: cx.agent.enforces(Rule::EnvoyBootstrap),
-                NEEDS_TICKET_FIELD: cx.agent.enforces(Rule::EnvoyToken),
+                RESTRICTED_FIELD: cx.agent.restricts_bootstraps(),
             }));
         }
         if request.has(TICKET_PARAMETER) {
@@ -115,7 +112,7 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
     if !definition.name.is_empty() {
         let of_pod = definition.meta.contains_key(META_POD_UID);
         caller.authorize(&Access::Service { name: &definition.name, write: true, of_pod })?;
-        alias_tokens::authorize_service(&cx, &request, &definition)?;
+        alias_tokens::authorize_service(&cx, &definition)?;
         cx.enforce_local_shares().await?;
     }
     // COMPAT: if `?replace-existing-checks` is present, it counts as true unless its value is
@@ -141,7 +138,7 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
         if agent.server().is_none() {
             return Ok(());
         }
-        agent.violations.enforce(&caller, check_instance(&state, &caller, &node.name, "", service))
+        lictor_node::violations::refuse(check_instance(&state, &caller, &node.name, "", service))
     };
     let register = move |local: &LocalState| {
         local.register_service_if(definition, Source::Http, replace, admit)

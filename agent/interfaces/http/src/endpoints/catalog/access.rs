@@ -9,10 +9,7 @@ use std::collections::BTreeMap;
 use lictor_api::{
     NodeName,
     contract::{META_POD_UID, META_SYNTHETIC_NODE},
-    types::{
-        catalog::{DeregisterRequest, NodeService, RegisterRequest, ServiceKind},
-        security::Rule,
-    },
+    types::catalog::{DeregisterRequest, NodeService, RegisterRequest, ServiceKind},
 };
 use lictor_core::{
     acl::{Access, Caller},
@@ -68,8 +65,7 @@ pub(super) fn is_check_update_by_node(
     else {
         return false;
     };
-    state.cluster.security.enforces(Rule::TokenRevocation)
-        && check.node.eq_ignore_ascii_case(node)
+    check.node.eq_ignore_ascii_case(node)
         && state.catalog.is_health_update(node, check)
         && !is_pod_instance(state, node, &check.service_id)
         && caller.may(&node_write_permission(state, node, &request.node_meta))

@@ -66,9 +66,10 @@ pub(crate) async fn authorize(cx: Context, request: Request) -> Result<Response,
         return Response::json(&AuthorizeResponse { authorized: false, reason });
     }
     let client_policy = request.param(DEFAULT_POLICY_KEY).map(DefaultPolicy::from_name);
-    let default_allow = cx.agent.config.load().connect.default_allow
-        && !client_policy.is_some_and(|it| it.restricts(cx.agent.default_policy()));
     cx.agent.wait_for_complete_state().await?;
+    let own_policy = cx.agent.default_policy();
+    let default_allow =
+        own_policy.allows() && !client_policy.is_some_and(|policy| policy.restricts(own_policy));
     let state = cx.server()?.store().snapshot();
     cx.agent.require_intentions(&state)?;
     cx.agent.require_rebuilt(&state)?;

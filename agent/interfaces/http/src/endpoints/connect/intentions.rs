@@ -64,7 +64,7 @@ pub(crate) async fn list(cx: Context, request: Request) -> Result<Response, Http
         caller.may(&Access::Intention { destination: &entry.name, write: false })
     })?;
     let all = intention::list(visible);
-    let default = if cx.agent.config.load().connect.default_allow { "allow" } else { "deny" };
+    let default = if cx.agent.default_policy().allows() { "allow" } else { "deny" };
     Ok(Response::json(&request.filtering(|| filter.apply(all)).await?)?
         .with_meta(&meta)
         .filtered(filtered)

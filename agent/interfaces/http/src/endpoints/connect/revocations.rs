@@ -1,6 +1,6 @@
 //! The endpoints that revoke mesh certificates, and show who is affected.
 
-use lictor_api::types::{revocation::TokenProxies, security::Rule};
+use lictor_api::types::revocation::TokenProxies;
 use lictor_core::acl::Access;
 use lictor_runtime::pool;
 use lictor_server::ca::revocation;
@@ -40,7 +40,6 @@ pub(crate) async fn token_proxies(cx: Context, request: Request) -> Result<Respo
         proxies: authority.token_streams.proxies_of(request.tail()),
         unanswered_servers: Vec::new(),
         has_certificates: state.holders.of_accessor(request.tail()).any(|it| it.cause.is_none()),
-        deletion_revokes: state.cluster.security.enforces(Rule::TokenRevocation),
     };
     if !request.has(OWN_PARAMETER) {
         let (others, unanswered) = Box::pin(ask_other_servers::<TokenProxies>(&cx, request)).await;

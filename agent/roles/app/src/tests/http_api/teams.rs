@@ -1,4 +1,4 @@
-//! The rules of the security profile for the writes of one team.
+//! The security rules for the writes of one team.
 
 mod alias_checks;
 mod fixture;
@@ -6,7 +6,6 @@ mod random_writes;
 mod report;
 mod secrets;
 
-use lictor_api::types::security::Profile;
 use lictor_config::runtime::Quotas;
 use serde_json::{Value, json};
 
@@ -40,7 +39,8 @@ fn takeovers() -> Vec<(&'static str, Write)> {
     all
 }
 
-fn strict_violations() -> Vec<(&'static str, Write)> {
+/// Returns the requests that only an administrator may make.
+fn overreaches() -> Vec<(&'static str, Write)> {
     let mut all = vec![
         ("entry-spelling", request("GET /v1/agent/connect/ca/leaf/Cron")),
         ("reserved-suffix", request("GET /v1/agent/connect/ca/leaf/blog-job.prod")),
@@ -57,30 +57,20 @@ fn strict_violations() -> Vec<(&'static str, Write)> {
 }
 
 #[tokio::test]
-async fn takeovers_are_refused_in_both_profiles_and_other_violations_are_listed() {
-    for profile in [Profile::Consul, Profile::Strict] {
-        let mesh = SharedMesh::start(profile, &[]).await;
-        for (rule, write) in takeovers() {
-            mesh.expect(&mesh.blog, &write, Some(rule)).await;
-        }
-        let is_strict = profile == Profile::Strict;
-        for (rule, write) in strict_violations() {
-            mesh.expect(&mesh.blog, &write, is_strict.then_some(rule)).await;
-            let report =
-                mesh.send(ROOT_TOKEN, &request("GET /v1/internal/security?all")).await.json();
-            let mut listed = report["Violations"].as_array().unwrap().iter();
-            assert!(
-                listed.any(|it| it["Rule"] == rule && it["IsEnforced"] == is_strict),
-                "{rule}: {report}"
-            );
-        }
-        mesh.agent.stop().await;
+async fn refuses_what_reaches_beyond_the_team() {
+    let mesh = SharedMesh::start().await;
+    for (rule, write) in takeovers().into_iter().chain(overreaches()) {
+        mesh.expect(&mesh.blog, &write, Some(rule)).await;
     }
+    mesh.agent.stop().await;
 }
 
 #[tokio::test]
-async fn strict_profile_accepts_owners_administrators_and_exceptions() {
-    let mesh = SharedMesh::start(Profile::Strict, &["mesh-gateways"]).await;
+async fn accepts_owners_administrators_and_exceptions() {
+    let mesh = SharedMesh::start_with(|config| {
+        config.security.mesh_gateways = Some(["blog-gateway".to_owned()].into());
+    })
+    .await;
     let own = [
         json!({"Service": "blog-API"}),
         json!({"Kind": "mesh-gateway", "Service": "blog-gateway", "Port": 1}),
@@ -92,7 +82,7 @@ async fn strict_profile_accepts_owners_administrators_and_exceptions() {
     ]) {
         mesh.expect(&mesh.blog, &write, None).await;
     }
-    for (_, write) in strict_violations() {
+    for (_, write) in overreaches() {
         mesh.expect(ROOT_TOKEN, &write, None).await;
     }
     mesh.agent.stop().await;
@@ -100,7 +90,7 @@ async fn strict_profile_accepts_owners_administrators_and_exceptions() {
 
 #[tokio::test]
 async fn guarded_team_cannot_claim_a_public_canary() {
-    let mesh = SharedMesh::start(Profile::Consul, &[]).await;
+    let mesh = SharedMesh::start().await;
     let rules = r#"service "orders" { policy = "write" } service_prefix "" { policy = "read" }"#;
     let orders = mesh.agent.create_token_with_rules("orders", rules).await;
     let failover =
@@ -112,7 +102,7 @@ async fn guarded_team_cannot_claim_a_public_canary() {
 
 #[tokio::test]
 async fn route_that_stops_the_calls_of_a_split_gets_a_warning() {
-    let mesh = SharedMesh::start(Profile::Strict, &[]).await;
+    let mesh = SharedMesh::start().await;
     let splits = json!({"Splits": [{"Weight": 50}, {"Weight": 50, "Service": "blog-v2"}]});
     mesh.expect(&mesh.blog, &entry("service-splitter", "blog", splits), None).await;
     for (prefix, is_refused) in [("/", false), ("/preview", true)] {
@@ -128,7 +118,7 @@ async fn route_that_stops_the_calls_of_a_split_gets_a_warning() {
 
 #[tokio::test]
 async fn entries_of_one_token_have_a_share() {
-    let mesh = SharedMesh::start(Profile::Strict, &[]).await;
+    let mesh = SharedMesh::start().await;
     let large = |number| {
         let source = json!({"Name": "shop", "Action": "allow", "Description": "x".repeat(500)});
         let mut sources = vec![source; 800];
@@ -168,42 +158,36 @@ async fn one_token_cannot_use_up_a_quota() {
         |team, _| ("PUT /v1/session/create".to_owned(), json!({"Node": team, "NodeChecks": []})),
     ];
     let quotas = Quotas { kv_bytes: 30_000, nodes: 30, services: 30, checks: 30, sessions: 30 };
-    for profile in [Profile::Consul, Profile::Strict] {
-        let mesh = SharedMesh::with_quotas(profile, &[], quotas).await;
-        let rules = |team| {
-            ["key", "service", "node", "session"]
-                .map(|it| format!("{it}_prefix {team:?} {{ policy = \"write\" }}\n"))
-                .concat()
-        };
-        let large = mesh.agent.create_token_with_rules("large", &rules("large")).await;
-        let small = mesh.agent.create_token_with_rules("small", &rules("small")).await;
-        for write in writes {
-            let mut count = 0;
-            let refusal = loop {
-                let response = mesh.send(&large, &write("large", &format!("large-{count}"))).await;
-                count += 1;
-                if response.status != 200 || count > 30 {
-                    break response.text().to_string();
-                }
-            };
-            assert!(count > 15 && refusal.contains("limits.quotas"), "{count}: {refusal}");
-            assert_eq!(refusal.contains("quota-share"), profile == Profile::Strict);
-            if profile == Profile::Strict {
-                mesh.expect(&small, &write("small", "small-1"), None).await;
-                mesh.expect(ROOT_TOKEN, &write("large", "large-root"), None).await;
+    let mesh = SharedMesh::start_with(|config| config.limits.quotas = quotas).await;
+    let rules = |team| {
+        ["key", "service", "node", "session"]
+            .map(|it| format!("{it}_prefix {team:?} {{ policy = \"write\" }}\n"))
+            .concat()
+    };
+    let large = mesh.agent.create_token_with_rules("large", &rules("large")).await;
+    let small = mesh.agent.create_token_with_rules("small", &rules("small")).await;
+    for write in writes {
+        let mut count = 0;
+        let refusal = loop {
+            let response = mesh.send(&large, &write("large", &format!("large-{count}"))).await;
+            count += 1;
+            if response.status != 200 || count > 30 {
+                break response.text().to_string();
             }
-        }
-        let local = ("PUT /v1/agent/service/register".to_owned(), json!({"Name": "large-local"}));
-        mesh.expect(&large, &local, (profile == Profile::Strict).then_some("quota-share")).await;
-        let report = mesh.send(ROOT_TOKEN, &request("GET /v1/internal/security?all")).await;
-        assert_eq!(report.text().matches("quota-share").count(), writes.len());
-        mesh.agent.stop().await;
+        };
+        assert!(count > 15 && refusal.contains("limits.quotas"), "{count}: {refusal}");
+        assert!(refusal.contains("quota-share"), "{refusal}");
+        mesh.expect(&small, &write("small", "small-1"), None).await;
+        mesh.expect(ROOT_TOKEN, &write("large", "large-root"), None).await;
     }
+    let local = ("PUT /v1/agent/service/register".to_owned(), json!({"Name": "large-local"}));
+    mesh.expect(&large, &local, Some("quota-share")).await;
+    mesh.agent.stop().await;
 }
 
 #[tokio::test]
 async fn http_api_issues_tickets_but_rejects_them() {
-    let mesh = SharedMesh::start(Profile::Strict, &[]).await;
+    let mesh = SharedMesh::start().await;
     let sidecar = json!({"Name": "blog-x", "Kind": "connect-proxy", "Port": 21000, "Proxy": {"DestinationServiceName": "blog"}});
     mesh.send(ROOT_TOKEN, &("PUT /v1/agent/service/register".to_owned(), sidecar)).await;
     let read = request("GET /v1/agent/service/blog-x?proxy-ticket");
@@ -214,14 +198,21 @@ async fn http_api_issues_tickets_but_rejects_them() {
 }
 
 #[tokio::test]
-async fn proxy_defaults_carry_the_bootstrap_rule() {
-    for except in [None, Some("envoy-bootstrap")] {
-        let mesh = SharedMesh::start(Profile::Strict, except.as_slice()).await;
-        let read = request("GET /v1/config/proxy-defaults/global?stale&envoy-bootstrap");
-        let defaults: Value = mesh.send(&mesh.blog, &read).await.json();
-        assert_eq!(defaults["Config"]["protocol"], "http");
-        assert_eq!(defaults["IsBootstrapRestricted"].is_null(), except.is_some());
-        assert_eq!(defaults["NeedsTicket"], true);
+async fn bootstrap_overrides_need_the_agents_exception() {
+    for is_allowed in [false, true] {
+        let mesh =
+            SharedMesh::start_with(|config| config.connect.allows_bootstrap_overrides = is_allowed)
+                .await;
+        let mut traced = proxy("blog-x", "blog");
+        traced["Proxy"]["Config"] = json!({"envoy_extra_static_clusters_json": "{}"});
+        let [_, _, local] = registrations(&traced);
+        mesh.expect(ROOT_TOKEN, &local, None).await;
+        mesh.expect(ROOT_TOKEN, &on_node("agent-one", &traced), None).await;
+        let read = request("GET /v1/agent/service/blog-x?envoy-bootstrap");
+        let rules: Value = mesh.send(&mesh.blog, &read).await.json();
+        assert_eq!(rules, json!({"IsBootstrapRestricted": !is_allowed}));
+        let report = mesh.send(ROOT_TOKEN, &request("GET /v1/internal/security")).await;
+        assert_eq!(report.text().contains("envoy-bootstrap"), !is_allowed, "{}", report.text());
         mesh.agent.stop().await;
     }
 }

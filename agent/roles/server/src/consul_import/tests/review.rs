@@ -102,11 +102,10 @@ fn destinations_and_links_are_restored_and_reviewed() {
 }
 
 #[test]
-fn optional_authorization_with_a_body_warns_about_earlier_sidecars() {
+fn optional_authorization_with_a_body_weakens_nothing() {
     let config = json!({"GrpcService": local_target(), "WithRequestBody": {"MaxRequestBytes": 8}});
     let defaults = web_entry("service-defaults", json!({"EnvoyExtensions": ext_authz(&config)}));
-    let (warnings, risks) = review(&[all_http(), defaults]);
-    assert!(warnings.contains("service-defaults/web (earlier ones skip"), "{warnings}");
+    let (_, risks) = review(&[all_http(), defaults]);
     assert_eq!(risks, "");
 }
 

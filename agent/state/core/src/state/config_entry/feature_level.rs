@@ -7,7 +7,7 @@ use lictor_api::{
     types::{
         config_entry::{
             ConfigEntry, CorsPolicy, EnvoyExtension, HttpFilters, HttpRouteRule, SEGMENT_PREFIX,
-            ext_authz::EXT_AUTHZ,
+            ext_authz::{EXT_AUTHZ, failure_mode_allow},
         },
         intention::SourceIntention,
     },
@@ -16,13 +16,20 @@ use lictor_api::{
 use super::{ConfigEntries, canonical::clear_written_form, config_entry_key};
 use crate::feature_level::{
     ACCESS_RULES_LEVEL, ACL_AND_CLUSTER_ID_LEVEL, CONFIG_ENTRIES_LEVEL, EDGE_OPTIONS_LEVEL,
-    GATEWAY_OPTIONS_LEVEL, INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL, QUALIFIED_NAMES_LEVEL,
-    RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL, WRITTEN_FORM_LEVEL, WRITTEN_TENANCY_LEVEL,
+    FAILURE_MODE_LEVEL, GATEWAY_OPTIONS_LEVEL, INTENTION_JWT_LEVEL, LOCALITY_PRIORITY_LEVEL,
+    QUALIFIED_NAMES_LEVEL, RATE_LIMITS_LEVEL, REQUIRED_EXT_AUTHZ_LEVEL, WRITTEN_FORM_LEVEL,
+    WRITTEN_TENANCY_LEVEL,
 };
 
 /// Returns the lowest feature level at which servers store and apply every field of the entry.
 pub(crate) fn entry_feature_level(entry: &ConfigEntry) -> u32 {
     match entry {
+        ConfigEntry::ServiceDefaults(entry) if has_failure_mode(&entry.envoy_extensions) => {
+            FAILURE_MODE_LEVEL
+        }
+        ConfigEntry::ProxyDefaults(entry) if has_failure_mode(&entry.envoy_extensions) => {
+            FAILURE_MODE_LEVEL
+        }
         _ if entry.without_tenancy().is_some() => WRITTEN_TENANCY_LEVEL,
         ConfigEntry::ServiceIntentions(entry) => {
             let levels = entry.sources.iter().map(|it| intention_feature_level(it, &entry.name));
@@ -90,6 +97,10 @@ fn has_rule_options(rule: &HttpRouteRule) -> bool {
     };
     rule.matches.iter().any(|conditions| conditions.path.match_type == SEGMENT_PREFIX)
         || rule.all_filters().any(has_options)
+}
+
+fn has_failure_mode(extensions: &[EnvoyExtension]) -> bool {
+    extensions.iter().any(|extension| failure_mode_allow(extension).is_some())
 }
 
 fn requires_ext_authz(extensions: &[EnvoyExtension]) -> bool {

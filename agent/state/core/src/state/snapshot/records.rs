@@ -74,7 +74,6 @@ impl State {
             cluster: _,
             sealed: _,
         } = body;
-        let roots = ca.as_ref().map(|ca| ca.roots.clone()).unwrap_or_default();
         vec![
             table("Register", nodes, to_json),
             self.instance_table(),
@@ -83,7 +82,7 @@ impl State {
             table("Tombstone", graveyard, |(key, at)| json!({ "Key": key, "ModifyIndex": at })),
             table("LockDelay", lock_delays, |(key, delay)| json!({ "Key": key, "Delay": delay })),
             table("ConfigEntry", config_entries, to_json),
-            table("ConnectCA", roots, to_json),
+            table("ConnectCA", ca.as_ref().map_or(vec![], |ca| ca.roots.clone()), to_json),
             table("ConnectCAConfig", ca, |ca| to_json(&ca.config)),
             table("Autopilot", autopilot, to_json),
             table("Session", sessions, to_json),

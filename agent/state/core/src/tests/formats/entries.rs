@@ -57,6 +57,7 @@ variants! { command, COMMANDS, Command:
     Command::Replication(_) => "Replication",
     Command::GatewayRecords(_) => "GatewayRecords",
     Command::SetSecurityProfile(_) => "SetSecurityProfile",
+    Command::SetAccessDefaults(_) => "SetAccessDefaults",
     Command::Holder(_) => "Holder",
     Command::Join(_) => "Join",
     Command::Peering(_) => "Peering",
@@ -204,6 +205,7 @@ fn variant_names(whole: &Command) -> Vec<&'static str> {
         | Command::Autopilot(_)
         | Command::Cluster(_)
         | Command::SetSecurityProfile(_)
+        | Command::SetAccessDefaults(_)
         | Command::VirtualAddress(_)
         | Command::GatewayRecords(_)
         | Command::ServiceRoutes(_) => {}

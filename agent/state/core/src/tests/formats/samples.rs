@@ -136,13 +136,17 @@ pub(super) fn all_commands() -> Vec<Command> {
     push_join_samples(&mut script);
     push_gateway_tls_sample(&mut script);
     push_peering_samples(&mut script);
+    push_access_samples(&mut script);
+    script.commands
+}
+
+fn push_access_samples(script: &mut SampleCommandList) {
     let token = from_json(json!({"AccessorID": "configured", "SecretID": "configured-secret"}));
     let token = Box::new(StoredToken { token, secret_hash: [0xc0; 32], expires: None });
     script.commands.push(Command::Acl(AclCommand::CreateInitialToken { token }));
     script.commands.push(Command::SetAccessDefaults(from_json(
         json!({"Servers": {"Acls": "allow", "DeniesCalls": true}, "Primary": "deny"}),
     )));
-    script.commands
 }
 
 /// Stores the records of TLS listeners, TLS backends and access policies.

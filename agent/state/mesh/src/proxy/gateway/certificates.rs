@@ -47,7 +47,7 @@ pub(super) fn restrict_key_files(
     for certificate in certificates {
         let Some(Source::Files(files)) = &certificate.source else { continue };
         let violation = check_key_file(state, gateway, &files.private_key_path, directories);
-        if let Some(violation) = violation.filter(|it| it.is_enforced) {
+        if let Some(violation) = violation {
             certificate.source = Some(Source::Refusal(violation.to_string()));
         }
     }

@@ -9,10 +9,7 @@ use lictor_api::{
     mesh::v1,
     names::fold,
     spiffe::is_service_name,
-    types::{
-        config_entry::{self, SERVICE_DEFAULTS, TERMINATING_GATEWAY, TerminatingGateway},
-        security::Rule,
-    },
+    types::config_entry::{self, SERVICE_DEFAULTS, TERMINATING_GATEWAY, TerminatingGateway},
 };
 use lictor_core::{
     acl::{Access, Caller},
@@ -74,10 +71,10 @@ pub(super) fn compile(
             let tls = origin_tls(listing)?;
             let violation =
                 check_key_file(state, gateway, &listing.key_file, options.key_directories);
-            if let Some(violation) = violation.filter(|it| it.is_enforced) {
+            if let Some(violation) = violation {
                 return Err(violation.to_string());
             }
-            if refuses_local_addresses(state, listing) && !options.supports_address_guard {
+            if refuses_local_addresses(listing) && !options.supports_address_guard {
                 return Err(OLD_GATEWAY.to_owned());
             }
             served += 1;
@@ -111,8 +108,8 @@ fn check_link(
     Ok(())
 }
 
-fn refuses_local_addresses(state: &State, listing: &config_entry::LinkedService) -> bool {
-    listing.name == ALL_SERVICES && state.cluster.security.enforces(Rule::WildcardLinks)
+fn refuses_local_addresses(listing: &config_entry::LinkedService) -> bool {
+    listing.name == ALL_SERVICES
 }
 
 fn origin_tls(listing: &config_entry::LinkedService) -> Result<Option<v1::OriginTls>, String> {
@@ -149,12 +146,11 @@ fn compile_settings(
             service,
             options.admits_by_default(),
         ),
-        request_handling: RequestHandling::compile(entries, topics, service, None, &[])
-            .with_profile(state),
+        request_handling: RequestHandling::compile(entries, topics, service, None, &[]),
         max_connections: config.number("max_inbound_connections").unwrap_or_default(),
         idle_timeout: config.milliseconds("local_idle_timeout_ms"),
         tls,
         rewrites_host: !listing.disable_auto_host_rewrite,
-        refuses_local_addresses: refuses_local_addresses(state, listing),
+        refuses_local_addresses: refuses_local_addresses(listing),
     }
 }

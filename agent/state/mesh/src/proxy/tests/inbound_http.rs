@@ -35,9 +35,10 @@ fn web_intentions(sources: &Value, jwt: &Value) -> Value {
     json!({"Kind": "service-intentions", "Name": "web", "Sources": sources, "JWT": jwt})
 }
 
+/// Returns an extension that fails closed if it is `required`, and open otherwise.
 fn ext_authz(service_kind: &str, target: &Value, required: bool) -> Value {
-    let arguments = json!({"Config": {service_kind: {"Target": target}}});
-    json!({"Name": "builtin/ext-authz", "Required": required, "Arguments": arguments})
+    let config = json!({service_kind: {"Target": target}, "FailureModeAllow": !required});
+    json!({"Name": "builtin/ext-authz", "Required": required, "Arguments": {"Config": config}})
 }
 
 fn proxy_with_config(config: &Value) -> NodeService {

@@ -290,6 +290,8 @@ fn service_defaults_override_the_global_mtls_mode() {
     let mut state = state_with_services(&[]);
     let is_permissive =
         |state: &State| compile(state, &caller_proxy()).proxy.pod.unwrap().permissive;
+    let mesh = json!({"Kind": "mesh", "AllowEnablingPermissiveMutualTLS": true});
+    apply(&mut state, upsert_entry_command(mesh));
     assert!(!is_permissive(&state));
     for (kind, name, mode, expected) in [
         ("proxy-defaults", "global", "permissive", true),

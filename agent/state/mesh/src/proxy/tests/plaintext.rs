@@ -82,8 +82,12 @@ fn cluster_ip_is_protected_only_if_all_of_its_endpoints_are() {
         assert_eq!(protected_in_east(&state), expected);
     }
     let entry = json!({"Kind": "service-defaults", "Name": "db", "MutualTLSMode": "permissive"});
-    let entry = ConfigEntry::read(entry).unwrap();
-    let command = ConfigEntryCommand::Upsert { entry, expected: None };
-    apply(&mut state, Command::ConfigEntry(Box::new(command)));
+    let mesh = json!({"Kind": "mesh", "AllowEnablingPermissiveMutualTLS": true});
+    for entry in [entry, mesh] {
+        assert_eq!(protected_in_east(&state).len(), 3);
+        let entry = ConfigEntry::read(entry).unwrap();
+        let command = ConfigEntryCommand::Upsert { entry, expected: None };
+        apply(&mut state, Command::ConfigEntry(Box::new(command)));
+    }
     assert_eq!(protected_in_east(&state), [""; 0]);
 }

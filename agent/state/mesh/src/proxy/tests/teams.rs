@@ -1,7 +1,10 @@
 //! The entries of one team do not bypass or exhaust the configuration of another.
 
-use lictor_api::types::security::{Profile, SecuritySettings};
-use lictor_core::fsm::{ClusterCommand, FEATURE_LEVEL};
+use lictor_api::default_policy::AclMode;
+use lictor_core::{
+    fsm::{ClusterCommand, FEATURE_LEVEL},
+    state::{AccessDefaults, ServerDefaults},
+};
 
 use super::{
     gateways::{api_snapshot, assert_wakes, http_listener, parents, registration, snapshot},
@@ -31,19 +34,20 @@ fn allow(from: &str, to: &str) -> Command {
     upsert("service-intentions", to, json!({"Sources": [{"Name": from, "Action": "allow"}]}))
 }
 
-fn mesh(profile: Profile) -> State {
+fn mesh(acls: AclMode) -> State {
     let mut state = state_with_services(&["blog", "blog-v2", "orders", "orders-v2"]);
     apply(
         &mut state,
         Command::Cluster(ClusterCommand { id: "id".into(), feature_level: FEATURE_LEVEL }),
     );
-    apply(&mut state, Command::SetSecurityProfile(SecuritySettings { profile, ..<_>::default() }));
+    let servers = Some(ServerDefaults { acls, denies_calls: false });
+    apply(&mut state, Command::SetAccessDefaults(AccessDefaults { servers, primary: None }));
     state
 }
 
 /// `blog` has an open route on the listener `public`.
-fn with_orders_route(profile: Profile, listener: &str, mut rules: Value) -> State {
-    let mut state = mesh(profile);
+fn with_orders_route(acls: AclMode, listener: &str, mut rules: Value) -> State {
+    let mut state = mesh(acls);
     let listeners = [http_listener("public", 80, ""), http_listener("staff", 81, "")];
     apply(&mut state, upsert("api-gateway", "edge", json!({"Listeners": listeners})));
     rules
@@ -83,20 +87,17 @@ fn redirect_needs_the_conditions_of_the_target_or_an_intention() {
         ("public", json!([jwt_rule()]), [false, false]),
         ("public", json!([narrow, jwt_rule()]), [false, false]),
     ] {
-        for (profile, is_served) in [Profile::Consul, Profile::Strict].into_iter().zip(served) {
-            let mut state = with_orders_route(profile, listener, rules.clone());
+        for (acls, is_served) in [AclMode::Allow, AclMode::Deny].into_iter().zip(served) {
+            let mut state = with_orders_route(acls, listener, rules.clone());
             apply(&mut state, redirect("blog", "orders"));
             assert_eq!(
                 reached(&state, "blog") == "orders",
                 is_served,
-                "{profile} {listener} {rules}"
+                "{acls:?} {listener} {rules}"
             );
             assert_eq!(reached(&state, "orders"), "orders");
             let reported = stored::in_traffic(inspect(&state, None));
-            assert_eq!(
-                reported.first().map(|it| it.is_enforced),
-                (!served[1]).then_some(!is_served)
-            );
+            assert_eq!(reported.is_empty(), is_served);
             if !is_served {
                 assert_wakes(
                     &mut state,
@@ -118,7 +119,7 @@ fn guard_covers_canaries_and_each_step_of_a_chain() {
         (vec![redirect("blog", "orders"), allow("blog", "orders")], "orders-v2"),
         (vec![redirect("blog", "alias"), redirect("alias", "orders"), allow("blog", "orders")], ""),
     ] {
-        let mut state = with_orders_route(Profile::Strict, "public", json!([jwt_rule()]));
+        let mut state = with_orders_route(AclMode::Deny, "public", json!([jwt_rule()]));
         apply(&mut state, redirect("orders", "orders-v2"));
         commands.into_iter().for_each(|it| apply(&mut state, it));
         assert_eq!([reached(&state, "blog"), reached(&state, "orders")], [expected, "orders-v2"]);
@@ -157,7 +158,7 @@ fn proxy_name_inherits_restrictions_but_no_access() {
 }
 
 fn with_subsets(count: usize) -> State {
-    let mut state = mesh(Profile::Consul);
+    let mut state = mesh(AclMode::Allow);
     for node in 1..100 {
         register(
             &mut state,
@@ -226,17 +227,15 @@ fn long_failover_list_leaves_subscriptions_for_other_resolvers() {
 }
 
 #[test]
-fn strict_links_need_no_write_permission_and_guard_the_wildcard() {
+fn links_need_no_write_permission_and_guard_the_wildcard() {
     let viewer = caller_with_rules(
         r#"service "edge" { policy = "write" } service_prefix "" { policy = "read" }"#,
     );
     // Each result is that of `found` and `named`: whether it is served, and with the guard.
-    for (profile, supports_address_guard, expected) in [
-        (Profile::Consul, true, [None, None]),
-        (Profile::Strict, true, [Some(true), Some(false)]),
-        (Profile::Strict, false, [None, Some(false)]),
-    ] {
-        let mut state = mesh(profile);
+    for (supports_address_guard, expected) in
+        [(true, [Some(true), Some(false)]), (false, [None, Some(false)])]
+    {
+        let mut state = mesh(AclMode::Disabled);
         for name in ["found", "named"] {
             fixtures::register_instance(
                 &mut state,
@@ -266,105 +265,92 @@ fn strict_links_need_no_write_permission_and_guard_the_wildcard() {
     }
 }
 
-const PROFILES: [(Profile, bool); 2] = [(Profile::Consul, false), (Profile::Strict, true)];
-
 fn is_reported(state: &State, rule: &str) -> bool {
     stored::in_traffic(inspect(state, None)).iter().any(|it| it.rule == rule)
 }
 
 #[test]
-fn optional_authorization_fails_closed_under_strict() {
-    let extension = json!({"Name": "builtin/ext-authz",
-        "Arguments": {"Config": {"GrpcService": {"Target": {"URI": "127.0.0.1:1"}}}}});
-    for (profile, is_strict) in PROFILES {
-        let mut state = mesh(profile);
-        apply(
-            &mut state,
-            upsert("service-defaults", "web", json!({"EnvoyExtensions": [extension]})),
-        );
-        let proxy = snapshot(&state, &web_proxy(), None).proxy.unwrap();
-        assert_eq!(proxy.external_authorization[0].allow_on_error, !is_strict);
-        assert_eq!(is_reported(&state, "optional-authorization"), !is_strict);
+fn authorization_fails_open_only_with_failure_mode_allow() {
+    let service = json!({"Target": {"URI": "127.0.0.1:1"}});
+    let unusable = json!({"Target": {"Service": {"Name": "no-upstream"}}});
+    for (required, mode) in [(false, None), (true, None), (false, Some(false)), (true, Some(true))]
+    {
+        for service in [&service, &unusable] {
+            let mut extension = json!({"Name": "builtin/ext-authz", "Required": required,
+                "Arguments": {"Config": {"GrpcService": service}}});
+            if let Some(mode) = mode {
+                extension["Arguments"]["Config"]["failure_mode_allow"] = mode.into();
+            }
+            let mut state = mesh(AclMode::Disabled);
+            let write = upsert("service-defaults", "web", json!({"EnvoyExtensions": [extension]}));
+            assert_eq!(write.feature_level() == FEATURE_LEVEL, mode.is_some());
+            apply(&mut state, write);
+            let proxy = snapshot(&state, &web_proxy(), None).proxy.unwrap();
+            assert_eq!(proxy.external_authorization[0].allow_on_error, mode == Some(true));
+            assert_eq!(stored::in_imported_entries(&state).is_empty(), required || mode.is_some());
+        }
     }
 }
 
 #[test]
-fn pod_ports_need_a_declaration_under_strict() {
-    let ports = json!({"service_ports": [80, 81], "own_ports": [81, 82], "auxiliary_ports": [83]});
-    let mut proxy = caller_proxy();
-    proxy.proxy.local_service_port = 79;
-    proxy.proxy.config.insert("lictor_pod".to_owned(), ports.clone());
-    for (profile, is_strict) in PROFILES {
-        let mut state = mesh(profile);
-        let pod = snapshot(&state, &proxy, None).proxy.unwrap().pod.unwrap();
+fn pod_ports_need_a_declaration_or_a_range() {
+    let mut ports =
+        json!({"service_ports": [80, 81], "own_ports": [81, 82], "auxiliary_ports": [83]});
+    for ranges in [vec![], vec![(9100, 9200)]] {
+        ports["port_ranges"] = json!(ranges);
+        let mut proxy = caller_proxy();
+        proxy.proxy.local_service_port = 79;
+        proxy.proxy.config.insert("lictor_pod".to_owned(), ports.clone());
+        let pod = snapshot(&mesh(AclMode::Disabled), &proxy, None).proxy.unwrap().pod.unwrap();
         let declared = pod.declared_ports.unwrap();
-        assert_eq!((declared.ports, declared.enforced), (vec![80, 81, 82, 83], is_strict));
-        let expected = if is_strict { (vec![81], vec![79, 80]) } else { (vec![80, 81], vec![]) };
-        assert_eq!((pod.service_ports, pod.pod_ip_only_ports), expected);
-
-        let instance = json!({"Kind": "connect-proxy", "Service": "cart-sidecar-proxy",
-            "Port": 20000, "Meta": {"pod-uid": "uid"},
-            "Proxy": {"DestinationServiceName": "cart", "DestinationServiceID": "cart",
-                "Config": {"lictor_pod": ports}}});
-        fixtures::register_instance(&mut state, instance, "passing");
-        let found = stored::in_catalog(inspect(&state, None));
-        assert_eq!(found.iter().any(|it| it.rule == "loopback-ports"), !is_strict);
+        assert_eq!((declared.ports, declared.enforced), (vec![80, 81, 82, 83], ranges.is_empty()));
+        let sent = declared.ranges.iter().map(|range| (range.first, range.last));
+        assert_eq!(Vec::from_iter(sent), ranges);
+        assert_eq!((pod.service_ports, pod.pod_ip_only_ports), (vec![81], vec![79, 80]));
     }
 }
 
 #[test]
-fn permissive_mode_ends_with_its_permission_under_strict() {
+fn permissive_mode_ends_with_its_permission() {
     let permit = |it: bool| upsert("mesh", "mesh", json!({"AllowEnablingPermissiveMutualTLS": it}));
     let is_permissive = |state: &State| {
         snapshot(state, &caller_proxy(), None).proxy.unwrap().pod.unwrap().permissive
     };
-    for (profile, is_strict) in PROFILES {
-        let mut state = mesh(profile);
-        apply(&mut state, permit(true));
-        apply(
-            &mut state,
-            upsert("service-defaults", "web", json!({"MutualTLSMode": "permissive"})),
-        );
-        assert!(is_permissive(&state) && !is_reported(&state, "permissive-mode"));
-        if is_strict {
-            assert_wakes(&mut state.clone(), &web_proxy(), permit(false));
-        }
-        apply(&mut state, permit(false));
-        assert_eq!(is_permissive(&state), !is_strict);
-        assert!(is_reported(&state, "permissive-mode"));
-    }
+    let mut state = mesh(AclMode::Disabled);
+    apply(&mut state, permit(true));
+    apply(&mut state, upsert("service-defaults", "web", json!({"MutualTLSMode": "permissive"})));
+    assert!(is_permissive(&state) && !is_reported(&state, "permissive-mode"));
+    assert_wakes(&mut state, &caller_proxy(), permit(false));
+    assert!(!is_permissive(&state) && is_reported(&state, "permissive-mode"));
 }
 
 #[test]
-fn empty_trusted_proxies_are_rejected_and_match_no_peer_under_strict() {
+fn empty_trusted_proxies_are_rejected_and_match_no_peer() {
     let caller = caller_with_rules(r#"mesh = "write""#);
     for clients in [json!({"TrustedHops": 1}), json!({"ProxyProtocol": true})] {
-        for (profile, is_strict) in PROFILES {
-            let mut state = with_orders_route(profile, "public", json!([{}]));
-            let mut listener = http_listener("public", 80, "");
-            listener["Clients"] = clients.clone();
-            let write = upsert("api-gateway", "edge", json!({"Listeners": [listener]}));
-            let found = check_entry_change(&state, &caller, "api-gateway", "edge", &write);
-            assert_eq!(found[0].is_enforced, is_strict);
-            apply(&mut state, write);
-            let compiled = api_snapshot(&state).gateway.unwrap().listeners.remove(0);
-            let trust = lictor_rules::gateway::ForwardingTrust::compile(&compiled).unwrap();
-            assert_eq!(trust.trusts([10, 0, 0, 1].into()), !is_strict);
-            assert!(is_reported(&state, "trusted-proxies"));
-        }
+        let mut state = with_orders_route(AclMode::Disabled, "public", json!([{}]));
+        let mut listener = http_listener("public", 80, "");
+        listener["Clients"] = clients;
+        let write = upsert("api-gateway", "edge", json!({"Listeners": [listener]}));
+        let found = check_entry_change(&state, &caller, "api-gateway", "edge", &write);
+        assert_eq!(found[0].rule, "trusted-proxies");
+        apply(&mut state, write);
+        let compiled = api_snapshot(&state).gateway.unwrap().listeners.remove(0);
+        let trust = lictor_rules::gateway::ForwardingTrust::compile(&compiled).unwrap();
+        assert!(!trust.trusts([10, 0, 0, 1].into()) && is_reported(&state, "trusted-proxies"));
     }
 }
 
 #[test]
 fn listener_key_must_be_in_a_key_directory() {
     use lictor_api::mesh::v1::gateway_certificate::Source;
-    for (profile, directory, is_served) in [
-        (Profile::Consul, None, true),
-        (Profile::Consul, Some("/other"), false),
-        (Profile::Strict, None, false),
-        (Profile::Strict, Some("/keys"), true),
+    for (acls, directory, is_served) in [
+        (AclMode::Allow, None, true),
+        (AclMode::Allow, Some("/other"), false),
+        (AclMode::Deny, None, false),
+        (AclMode::Deny, Some("/keys"), true),
     ] {
-        let (mut state, kind) = (mesh(profile), "file-system-certificate");
+        let (mut state, kind) = (mesh(acls), "file-system-certificate");
         let files = json!({"Certificate": "/cert", "PrivateKey": "/keys/key"});
         apply(&mut state, upsert(kind, "shop", files));
         let mut listener = http_listener("public", 443, "");
@@ -375,24 +361,29 @@ fn listener_key_must_be_in_a_key_directory() {
         let gateway = registration(ServiceKind::ApiGateway);
         let update = TestStream::default().next_update(&state, &gateway, options).0.unwrap();
         let source = update.gateway.unwrap().certificates.remove(0).source;
-        assert_eq!(matches!(source, Some(Source::Files(_))), is_served, "{profile} {source:?}");
-        assert_eq!(is_reported(&state, "key-files"), profile == Profile::Consul);
+        assert_eq!(matches!(source, Some(Source::Files(_))), is_served, "{acls:?} {source:?}");
+        assert_eq!(
+            stored::in_imported_entries(&state).is_empty(),
+            acls != AclMode::Deny || is_served && directory.is_none()
+        );
     }
 }
 
 #[test]
 fn key_file_must_be_in_a_key_directory() {
-    for (profile, directory, file, is_served) in [
-        (Profile::Consul, None, "/etc/key", true),
-        (Profile::Consul, Some("/keys"), "/etc/key", false),
-        (Profile::Strict, None, "/etc/key", false),
-        (Profile::Strict, None, "/consul/userconfig/db/key", true),
-        (Profile::Strict, Some("/keys"), "/keys/db/key", true),
-        (Profile::Strict, Some("/keys"), "/keys/../etc/key", false),
-        (Profile::Strict, Some("/keys"), "/keys2/key", false),
-        (Profile::Strict, Some("/keys"), "keys/key", false),
+    for (acls, directory, file, is_served) in [
+        (AclMode::Allow, None, "/etc/key", true),
+        (AclMode::Allow, Some("/keys"), "/etc/key", false),
+        (AclMode::Deny, None, "/etc/key", false),
+        (AclMode::Deny, None, "/consul/userconfig/db/key", true),
+        (AclMode::Deny, None, "/etc/consul-gateway/edge/db.key", true),
+        (AclMode::Deny, None, "/etc/consul-gateway/edge2/db.key", false),
+        (AclMode::Deny, Some("/keys"), "/keys/db/key", true),
+        (AclMode::Deny, Some("/keys"), "/keys/../etc/key", false),
+        (AclMode::Deny, Some("/keys"), "/keys2/key", false),
+        (AclMode::Deny, Some("/keys"), "keys/key", false),
     ] {
-        let mut state = mesh(profile);
+        let mut state = mesh(acls);
         let instance = json!({"Service": "ledger", "Address": "10.0.0.9", "Port": 1});
         fixtures::register_instance(&mut state, instance, "passing");
         let link = json!({"Name": "ledger", "CAFile": "/ca", "CertFile": "/cert", "KeyFile": file});
@@ -401,7 +392,10 @@ fn key_file_must_be_in_a_key_directory() {
         let options = CompileOptions { key_directories: &directories, ..TEST_OPTIONS };
         let gateway = registration(ServiceKind::TerminatingGateway);
         let update = TestStream::default().next_update(&state, &gateway, options).0.unwrap();
-        assert_eq!(update.linked_services[0].problem.is_empty(), is_served, "{profile} {file}");
-        assert_eq!(is_reported(&state, "key-files"), profile == Profile::Consul);
+        assert_eq!(update.linked_services[0].problem.is_empty(), is_served, "{acls:?} {file}");
+        assert_eq!(
+            stored::in_imported_entries(&state).is_empty(),
+            acls != AclMode::Deny || is_served && directory.is_none()
+        );
     }
 }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_api::types::security::{Profile, SecuritySettings};
-use lictor_config::{runtime::Quotas, source::Secret};
+use lictor_config::{RuntimeConfig, source::Secret};
 use lictor_core::state::Topic;
 use serde_json::{Value, json};
 
@@ -33,23 +32,22 @@ pub(super) struct SharedMesh {
 }
 
 impl SharedMesh {
-    pub(super) async fn start(profile: Profile, except: &[&str]) -> Self {
-        Self::with_quotas(profile, except, Quotas::default()).await
+    pub(super) async fn start() -> Self {
+        Self::start_with(|_| {}).await
     }
 
-    pub(super) async fn with_quotas(profile: Profile, except: &[&str], quotas: Quotas) -> Self {
-        let except = except.iter().copied().map(String::from).collect();
+    pub(super) async fn start_with(edit: impl FnOnce(&mut RuntimeConfig)) -> Self {
         let agent = TestAgent::start_with(|config| {
             (config.acl.enabled, config.acl.default_allow) = (true, false);
             config.acl.initial_management = Some(Secret::new(ROOT_TOKEN.to_owned()));
-            config.limits.quotas = quotas;
-            config.security = Some(SecuritySettings { profile, except, ..<_>::default() });
+            edit(config);
         })
         .await;
         agent.wait_for_management_token(ROOT_TOKEN).await;
         let is_ready = agent.running.agent().store.wait_for(|state, topics| {
             topics.add(Topic::Roots);
-            (state.ca.is_some() && state.cluster.security.profile == profile).then_some(())
+            topics.add(Topic::Replication);
+            (state.ca.is_some() && state.cluster.access_defaults.servers.is_some()).then_some(())
         });
         tokio::time::timeout(Duration::from_secs(20), is_ready).await.unwrap();
         let mesh = Self { blog: agent.create_token_with_rules("blog", BLOG_RULES).await, agent };

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use lictor_api::types::security::Profile;
 use lictor_core::state::{State, WatchSet};
 use lictor_mesh::proxy::{
     self, CompileCache, CompileOptions, Entrance, RouteMatch, Subject, TransparentListener,
@@ -49,8 +48,8 @@ const OPTIONS: CompileOptions<'_> = CompileOptions {
 #[tokio::test]
 #[ignore = "slow; `.ci/run full` includes it"]
 async fn other_teams_keep_their_routes_and_policies() {
-    for (seed, profile) in [(1, Profile::Consul), (2, Profile::Strict), (3, Profile::Strict)] {
-        let (mesh, mut rng) = (SharedMesh::start(profile, &[]).await, StdRng::seed_from_u64(seed));
+    for seed in 1..=3 {
+        let (mesh, mut rng) = (SharedMesh::start().await, StdRng::seed_from_u64(seed));
         let agent = mesh.agent.running.agent();
         let observe =
             || others(&agent.store.snapshot(), &agent.role.as_ref().unwrap().compile_cache);
@@ -151,7 +150,7 @@ fn draw(rng: &mut StdRng) -> Write {
 
 /// Describes everything that the team `blog` must not change.
 fn others(state: &State, cache: &Arc<CompileCache>) -> BTreeMap<String, String> {
-    let (mut facts, is_strict) = (BTreeMap::new(), state.cluster.security.is_strict());
+    let mut facts = BTreeMap::new();
     for id in ["shop-proxy", "orders-direct", "edge", "egress", "mesh-gateway"] {
         let (subject, topics) = (
             Subject::Proxy(state.catalog.service("shared", id).unwrap()),
@@ -168,30 +167,27 @@ fn others(state: &State, cache: &Arc<CompileCache>) -> BTreeMap<String, String> 
             TransparentListener::possibly_changed_routes(None, upstreams.transparent.as_ref());
         for (route, upstream) in upstreams.declared.iter().chain(&redirected) {
             let fact = match upstream.service.starts_with("blog") {
-                true => reach_of(upstream, is_strict),
+                true => reach_of(upstream),
                 false => Some(format!("{upstream:?}")),
             };
             facts.extend(fact.map(|it| (format!("{id}: {route}"), it)));
         }
     }
-    let gateways = state.catalog.link("*").unwrap().gateways().filter(|_| is_strict);
+    let gateways = state.catalog.link("*").unwrap().gateways();
     facts.extend(gateways.map(|it| (format!("mesh gateway {}", it.service.id), String::new())));
     facts
 }
 
 /// Describes the part of one of the team's own routes that concerns other teams.
-fn reach_of(upstream: &Upstream, is_strict: bool) -> Option<String> {
+fn reach_of(upstream: &Upstream) -> Option<String> {
     let clusters = upstream.resolved.others.values().chain([&upstream.resolved.own]);
     let mut endpoints =
         clusters.flat_map(|it| it.endpoints.iter().chain(it.backup_endpoints.iter()));
     let endpoint = match &upstream.entrance {
         Entrance::Redirected(RouteMatch::Destination(it)) => return Some(format!("{it:?}")),
         Entrance::Gateway => endpoints.find(|it| it.spiffe_id.contains("/svc/orders")),
-        Entrance::Redirected(RouteMatch::Virtual { dialed_directly: true, .. }) if is_strict => {
-            endpoints.find(|it| {
-                it.address == ORDERS_ADDRESS && it.spiffe_id.ends_with(&upstream.service)
-            })
-        }
+        Entrance::Redirected(RouteMatch::Virtual { dialed_directly: true, .. }) => endpoints
+            .find(|it| it.address == ORDERS_ADDRESS && it.spiffe_id.ends_with(&upstream.service)),
         _ => None,
     };
     endpoint.map(|it| it.spiffe_id.clone())

@@ -1,10 +1,7 @@
-//! The parts of the security report that need no recent request.
+//! The findings of the security report about servers and policies.
 
 use lictor_api::types::security::SecurityReport;
-use lictor_core::{
-    feature_level::SEALING_LEVEL,
-    state::{Topic, catalog::fold},
-};
+use lictor_core::{feature_level::SEALING_LEVEL, state::Topic};
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::time::timeout;
@@ -26,7 +23,7 @@ async fn lists_ingress_hosts_that_match_a_name_of_the_server() {
     .await;
     let defaults = json!({"Kind": "service-defaults", "Name": "web", "Protocol": "http"});
     let gateways = [("edge", true), ("plain", false)].map(|(name, has_tls)| {
-        // Every profile withholds `localhost`.
+        // `localhost` is withheld without a finding.
         let hosts = ["a.test", "*.corp.test", "shop.test", "localhost"];
         let services = json!([{"Name": "web", "Hosts": hosts}]);
         json!({"Kind": "ingress-gateway", "Name": name, "TLS": {"Enabled": has_tls},
@@ -41,7 +38,7 @@ async fn lists_ingress_hosts_that_match_a_name_of_the_server() {
     assert_eq!(found.len(), 2, "{found:?}");
     for (violation, host) in found.iter().zip(["*.corp.test", "a.test"]) {
         assert!(violation.service == "edge" && violation.problem.contains(host), "{violation}");
-        assert!(!violation.is_enforced && violation.problem.contains("agent-one"), "{violation}");
+        assert!(violation.problem.contains("agent-one"), "{violation}");
     }
     assert!(decode(&agent.get("/v1/internal/security").await).violations.is_empty());
     agent.stop().await;
@@ -74,24 +71,18 @@ async fn server_has_not_finished_sealing_until_all_servers_are_upgraded() {
     agent.stop().await;
 }
 
-/// A server's restart clears the recent requests, but the checks stay.
 #[tokio::test]
-async fn lists_registered_alias_checks_except_those_of_sidecars() {
-    let agent = TestAgent::start().await;
-    for service in [
-        json!({"Name": "db", "Port": 1, "Connect": {"SidecarService": {}}}),
-        json!({"Name": "spy", "Check": {"AliasService": "db"}}),
-    ] {
-        let response = agent.send("PUT /v1/agent/service/register", service.to_string()).await;
-        assert_eq!(response.status, 200, "{}", response.text());
-    }
-    let is_synced = agent.running.agent().store.wait_for(|state, topics| {
-        topics.add(Topic::Node(fold(&"agent-one".into())));
-        (state.catalog.checks().filter(|it| it.check_type == "alias").count() == 2).then_some(())
-    });
-    timeout(DEADLINE, is_synced).await.unwrap();
-    let found = decode(&agent.get("/v1/internal/security?all").await).violations;
-    let found = Vec::from_iter(found.iter().map(|it| (&*it.rule, &*it.service)));
-    assert_eq!(found, [("alias-checks", "spy")]);
-    agent.stop().await;
+async fn names_a_stored_policy_that_loses_a_deny() {
+    use lictor_core::fsm::{AclCommand, Command};
+    let mesh = super::fixture::SharedMesh::start().await;
+    let rules = r#"key_prefix "" { policy = "read" } keys_prefix "secret/" { policy = "deny" }"#;
+    let policy = json!({"ID": "p", "Name": "misspelt", "Rules": rules});
+    let command =
+        AclCommand::SetPolicy { policy: serde_json::from_value(policy).unwrap(), replaces: false };
+    mesh.agent.running.agent().server().unwrap().propose(Command::Acl(command)).await.unwrap();
+    let read = super::request("GET /v1/internal/security");
+    let problems = decode(&mesh.send(super::ROOT_TOKEN, &read).await).server_problems;
+    let found = problems.iter().find(|found| found.problem.contains("\"misspelt\" loses"));
+    assert!(found.is_some_and(|found| found.weakens_security), "{problems:?}");
+    mesh.agent.stop().await;
 }

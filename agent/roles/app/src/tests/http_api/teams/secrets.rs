@@ -1,7 +1,6 @@
-//! The rules of the security profile for reads of secrets.
+//! The security rules for reads of secrets.
 
 use bytes::Bytes;
-use lictor_api::types::security::Profile;
 use lictor_cluster::message::PLAINTEXT_HEADER;
 use lictor_http::{Peer, Request};
 use rcgen::{CertificateParams, KeyPair};
@@ -13,8 +12,9 @@ use super::{
     request,
 };
 
-async fn start_with_certificate(profile: Profile, except: &[&str]) -> SharedMesh {
-    let mesh = SharedMesh::start(profile, except).await;
+async fn start_with_certificate(allows_plaintext: bool) -> SharedMesh {
+    let mesh =
+        SharedMesh::start_with(|config| config.security.allows_plaintext = allows_plaintext).await;
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(["shop.test".to_owned()]).unwrap();
     let certificate = params.self_signed(&key).unwrap().pem();
@@ -25,43 +25,29 @@ async fn start_with_certificate(profile: Profile, except: &[&str]) -> SharedMesh
 
 #[tokio::test]
 async fn inline_keys_and_gossip_keys_need_write_access() {
-    let rules = ["inline-keys", "gossip-keys"];
-    for (profile, except) in [
-        (Profile::Consul, &rules[..0]),
-        (Profile::Strict, &rules[..0]),
-        (Profile::Strict, &rules[..]),
-    ] {
-        let is_hidden = profile == Profile::Strict && except.is_empty();
-        let mesh = start_with_certificate(profile, except).await;
-        let reader = mesh
-            .agent
-            .create_token_with_rules("reader", "mesh = \"read\"\nkeyring = \"read\"")
-            .await;
-        let read = |rest: &str| request(&format!("GET /v1/config/inline-certificate{rest}"));
-        for rest in ["", "/shop"] {
-            assert!(mesh.send(ROOT_TOKEN, &read(rest)).await.text().contains("PRIVATE KEY"));
-            let response = mesh.send(&reader, &read(rest)).await;
-            assert_eq!(response.text().contains("PRIVATE KEY"), !is_hidden);
-        }
-        let filtered =
-            mesh.send(&reader, &read("?filter=PrivateKey%20matches%20%22BEGIN%22")).await;
-        assert_eq!(filtered.json() == json!([]), is_hidden);
-        let copy = mesh.send(&reader, &read("/shop")).await.json();
-        let written = mesh.send(ROOT_TOKEN, &entry("inline-certificate", "shop", copy)).await;
-        assert_eq!(written.text().contains("set it to the key"), is_hidden, "{}", written.text());
-        let keyring = mesh.send(&reader, &request("GET /v1/operator/keyring?local-only")).await;
-        assert_eq!(keyring.text().contains("gossip-keys"), is_hidden, "{}", keyring.text());
-        let report = mesh.send(ROOT_TOKEN, &request("GET /v1/internal/security?all")).await;
-        let listed = report.json()["Violations"].to_string();
-        assert!(rules.iter().all(|rule| listed.contains(rule)), "{listed}");
-        mesh.agent.stop().await;
+    let mesh = start_with_certificate(false).await;
+    let reader =
+        mesh.agent.create_token_with_rules("reader", "mesh = \"read\"\nkeyring = \"read\"").await;
+    let read = |rest: &str| request(&format!("GET /v1/config/inline-certificate{rest}"));
+    for rest in ["", "/shop"] {
+        assert!(mesh.send(ROOT_TOKEN, &read(rest)).await.text().contains("PRIVATE KEY"));
+        let response = mesh.send(&reader, &read(rest)).await;
+        assert!(response.status == 200 && !response.text().contains("PRIVATE KEY"));
     }
+    let filtered = mesh.send(&reader, &read("?filter=PrivateKey%20matches%20%22BEGIN%22")).await;
+    assert_eq!(filtered.json(), json!([]));
+    let copy = mesh.send(&reader, &read("/shop")).await.json();
+    let written = mesh.send(ROOT_TOKEN, &entry("inline-certificate", "shop", copy)).await;
+    assert!(written.text().contains("set it to the key"), "{}", written.text());
+    let keyring = mesh.send(&reader, &request("GET /v1/operator/keyring?local-only")).await;
+    assert!(keyring.text().contains("gossip-keys"), "{}", keyring.text());
+    mesh.agent.stop().await;
 }
 
 #[tokio::test]
-async fn private_keys_need_tls_or_loopback() {
-    for profile in [Profile::Consul, Profile::Strict] {
-        let mesh = start_with_certificate(profile, &[]).await;
+async fn private_keys_need_tls_loopback_or_the_exception() {
+    for allows_plaintext in [false, true] {
+        let mesh = start_with_certificate(allows_plaintext).await;
         for path in ["/v1/agent/connect/ca/leaf/blog", "/v1/config/inline-certificate/shop"] {
             for (source, is_tls, is_plaintext) in [
                 ("192.0.2.1:1", false, true),
@@ -77,7 +63,7 @@ async fn private_keys_need_tls_or_loopback() {
                 assert_eq!(is_marked, is_plaintext);
                 let response = api(&mesh.agent.running).handle(request).await;
                 let has_key = String::from_utf8_lossy(&response.body).contains("PRIVATE KEY");
-                assert_eq!(has_key, profile == Profile::Consul || !is_plaintext, "{path} {source}");
+                assert_eq!(has_key, allows_plaintext || !is_plaintext, "{path} {source}");
             }
         }
         mesh.agent.stop().await;

@@ -2,11 +2,7 @@
 
 use lictor_api::{
     holder::HolderId,
-    types::{
-        acl::Token,
-        revocation::Cause,
-        security::{Profile, SecuritySettings},
-    },
+    types::{acl::Token, revocation::Cause},
 };
 
 use super::*;
@@ -24,10 +20,6 @@ fn datacenter(leaf_days: u64) -> TestServer {
     let mut server = TestServer::default();
     server.state.cluster.feature_level = FEATURE_LEVEL;
     Arc::make_mut(server.state.ca.get_or_insert_default()).longest_leaf_life = leaf_days * DAY;
-    server.apply(Command::SetSecurityProfile(SecuritySettings {
-        profile: Profile::Strict,
-        ..<_>::default()
-    }));
     server
 }
 
