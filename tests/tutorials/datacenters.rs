@@ -1,5 +1,6 @@
 //! Tests replication and mesh traffic between datacenters of one real server each.
 
+mod access_defaults;
 mod acl;
 mod bad_input;
 mod ca;
@@ -13,7 +14,7 @@ mod outage;
 mod promotion;
 mod rebuild;
 mod revocation;
-mod security_profile;
+mod security_rules;
 mod sidecars;
 mod tokens;
 mod upstreams;

@@ -18,13 +18,8 @@ fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// `web` may call all services, and `api` speaks HTTP.
-fn primary(profile: &str) -> Member {
+fn primary() -> Member {
     let primary = primary_with_acls();
-    primary.agent.write_config("security.json", &json!({"security": {"profile": profile}}));
-    primary.must_run("reload");
-    wait_until("the profile", || {
-        primary.get("/v1/internal/security")["Settings"]["Profile"] == profile
-    });
     primary.write(&intention("*", "allow"));
     primary.write(&json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"}));
     primary
@@ -96,13 +91,13 @@ fn check_revocations(dc1: &Member, is_envoy: bool) {
 
 #[test]
 fn revocations_reach_the_sidecars_of_all_datacenters() {
-    check_revocations(&primary("strict"), false);
+    check_revocations(&primary(), false);
 }
 
 #[test]
 #[ignore = "needs pip3 and a download of Envoy"]
 fn revocations_reach_the_envoys_of_all_datacenters() {
-    check_revocations(&primary("strict"), true);
+    check_revocations(&primary(), true);
 }
 
 #[test]
@@ -115,7 +110,7 @@ fn revocations_work_under_a_root_that_restricts_email_addresses() {
         Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
     let config = json!({"PrivateKey": key.serialize_pem(), "RootCert": root.self_signed(&key).unwrap().pem()});
     for is_envoy in [true, false] {
-        let server = primary("strict");
+        let server = primary();
         server.must(
             "PUT /v1/connect/ca/configuration",
             &json!({"Provider": "consul", "Config": config}),
@@ -126,8 +121,8 @@ fn revocations_work_under_a_root_that_restricts_email_addresses() {
 
 #[test]
 #[ignore = "needs pip3 and a download of Envoy"]
-fn logout_drains_only_the_envoys_that_have_its_connections() {
-    let (server, [newest, .., oldest]) = (primary("strict"), SUPPORTED_ENVOY_VERSIONS);
+fn logout_and_deletion_drain_only_the_envoys_that_have_their_connections() {
+    let (server, [newest, .., oldest]) = (primary(), SUPPORTED_ENVOY_VERSIONS);
     server.write(&json!({"Kind": "service-defaults", "Name": "chat", "Protocol": "http"}));
     let agent = client_of(&server);
     let [db, chat, api, unused] = [
@@ -158,6 +153,9 @@ fn logout_drains_only_the_envoys_that_have_its_connections() {
         (socket, peer)
     });
 
+    let deleted = ServiceToken::create(&server, "web", false);
+    drop(Native::new(&server, &deleted));
+    deleted.run(&server, "acl token delete");
     server.send_as(&tokens[0].secret, "POST /v1/acl/logout", &Value::Null).success().unwrap();
     within(3 * LIMIT, "the end of the connection and the stream", || {
         assert!(is_served(&mut kept));
@@ -175,7 +173,7 @@ fn logout_drains_only_the_envoys_that_have_its_connections() {
 
 #[test]
 fn rotation_keeps_calls_and_ends_the_old_key() {
-    let server = primary("consul");
+    let server = primary();
     let db = Proxy::start(&server, &ServiceToken::create(&server, "db", false), false);
     let [old, new] = [(); 2].map(|()| ServiceToken::create(&server, "web", false));
     let (web, stolen) = (Proxy::start(&server, &old, false), Native::new(&server, &old));
@@ -195,9 +193,8 @@ fn rotation_keeps_calls_and_ends_the_old_key() {
             && web.process.log().matches("certificate issued").count() == 2
     });
 
-    assert!(old.run(&server, "acl token delete").contains("stay valid"));
     assert!(stolen.connect(&db).is_some());
-    old.run(&server, "connect ca revoke");
+    assert!(old.run(&server, "acl token delete").contains("are revoked"));
     wait_until("the revocation", || stolen.connect(&db).is_none());
     assert!(web.reaches_db());
     let request = json!({"Target": "db", "ClientCertURI": stolen.leaf["ServiceURI"], "ClientCertSerial": stolen.leaf["SerialNumber"]});
@@ -224,13 +221,13 @@ fn rotation_keeps_calls_and_ends_the_old_key() {
         let output = server.run(&format!("connect ca revoke {flags}"));
         assert!(!output.status.success() && text(&output).contains(advice), "{}", text(&output));
     }
-    assert_eq!(server.must_run("connect ca revocations").matches("manual").count(), 2);
+    assert_eq!(server.must_run("connect ca revocations").matches("manual").count(), 1);
 }
 
 #[test]
 #[ignore = "needs pip3 and a download of Envoy"]
 fn withdrawal_stops_a_proxy_but_a_restore_does_not() {
-    let server = primary("strict");
+    let server = primary();
     let agent = client_of(&server);
     let token = |service| ServiceToken::create(&server, service, false);
     let set_identity = |token: &ServiceToken, service: &str| {

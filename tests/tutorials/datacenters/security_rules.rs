@@ -1,4 +1,4 @@
-//! An administrator reviews the strict profile, and switches a federation to it.
+//! The security rules in a federation, with their exceptions and their review.
 
 use harness::within;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ fn wait_for_review(member: &Member, code: i32, fragment: &str) {
 }
 
 #[test]
-fn profile_of_the_primary_applies_everywhere_until_it_is_changed() {
+fn mesh_gateways_of_the_primary_apply_everywhere_until_they_are_changed() {
     let mut primary = primary_with_acls();
     let secondary = primary.secondary("dc2", &replicating_with(MANAGEMENT));
     let client = secondary.client(&with_acls(&json!({"tokens": {"agent": MANAGEMENT}})));
@@ -38,44 +38,43 @@ fn profile_of_the_primary_applies_everywhere_until_it_is_changed() {
         )
     };
     wait_for_review(&client, 0, "No stored record");
-    assert_response(&register(&client, 1), 200, &[]);
-    wait_for_review(
-        &client,
-        0,
-        &format!(
-            "strict would refuse: request of the token {}",
-            token["AccessorID"].as_str().unwrap()
-        ),
-    );
-    primary.must_run("snapshot save before.snap");
-
-    let strict = json!({"security": {"profile": "strict"}});
-    reload_with(&secondary, &strict);
-    wait_for_review(&client, 1, "move the block to the servers of the primary");
-    reload_with(&secondary, &json!({}));
-    reload_with(&primary, &strict);
-    wait_for_review(&client, 0, "the profile is strict");
-    assert_response(&register(&secondary, 2), 403, &["security.mesh_gateways"]);
-    register(&client, 2);
+    assert_response(&register(&secondary, 1), 403, &["security.mesh_gateways"]);
+    register(&client, 1);
     within(LIMIT, "the client's finding", || {
         text(&client.run("doctor")).contains("is not listed").then_some(())
     });
-    assert_eq!(secondary.get("/v1/catalog/service/border")[0]["ServicePort"], 1);
+    assert_eq!(secondary.get("/v1/catalog/service/border"), json!([]));
+
+    let listed = json!({"security": {"mesh_gateways": ["border"]}});
+    reload_with(&secondary, &listed);
+    wait_for_review(&client, 0, "move the key to the servers of the primary");
+    reload_with(&secondary, &json!({}));
+    reload_with(&primary, &listed);
+    within(LIMIT, "the listed gateway", || (register(&secondary, 2).status == 200).then_some(()));
 
     reload_with(&primary, &json!({}));
-    primary.must_run("snapshot save strict.snap");
-    primary.must_run("snapshot restore before.snap");
     primary.restart();
-    wait_for_review(&primary, 0, "the profile is strict");
-    let replacement = primary_with_acls();
-    replacement
-        .must_run(&format!("snapshot restore {}/strict.snap", primary.agent.dir().display()));
-    wait_for_review(&replacement, 0, "the profile is strict");
+    wait_for_review(&primary, 0, "security.mesh_gateways lists border");
+    reload_with(&primary, &json!({"security": {"mesh_gateways": []}}));
+    // Repeating a stored registration is always allowed, so each attempt has another port.
+    let mut ports = 3..;
+    within(LIMIT, "the empty list", || {
+        (register(&secondary, ports.next().unwrap()).status == 403).then_some(())
+    });
+}
 
-    reload_with(&primary, &json!({"security": {"profile": "strict", "mesh_gateways": ["border"]}}));
-    within(LIMIT, "the listed gateway", || (register(&secondary, 3).status == 200).then_some(()));
-    reload_with(&primary, &json!({"security": {"profile": "consul"}}));
-    wait_for_review(&client, 0, "the profile is consul");
+#[test]
+fn profile_and_except_only_cause_a_warning() {
+    let mut server = primary_with_acls();
+    server.restart_with(&json!({"security": {"profile": "consul", "except": ["gossip-keys"]}}));
+    for key in ["security.profile", "security.except"] {
+        server.wait_for_logged_warning(&[key, "has no effect", "security.allow_plaintext"]);
+    }
+    let reader = server
+        .must("PUT /v1/acl/token", &json!({"Policies": [{"Name": "builtin/global-read-only"}]}));
+    let secret = reader["SecretID"].as_str().unwrap();
+    let keys = server.send_as(secret, "GET /v1/operator/keyring", &Value::Null);
+    assert_response(&keys, 403, &["gossip-keys"]);
 }
 
 #[test]
@@ -139,11 +138,6 @@ fn global_secrets_need_write_access_in_the_primary() {
     });
     let [local, global] = secrets.each_ref().map(String::as_str);
     let list = |token: &str| secondary.send_as(token, "GET /v1/acl/tokens", &Value::Null);
-    assert_response(&list(local), 200, &[global]);
-    reload_with(&primary, &json!({"security": {"profile": "strict"}}));
-    within(LIMIT, "the strict profile", || {
-        (secondary.get("/v1/internal/security")["Settings"]["Profile"] == "strict").then_some(())
-    });
     for token in [local, global] {
         let listed = list(token);
         assert_response(&listed, 200, &[local, "hidden"]);
