@@ -58,9 +58,7 @@ fn traffic_agrees_with_the_model() {
     let count = settings::count("LICTOR_MODEL_OPERATIONS", OPERATIONS_PER_SEED);
     let shorten_for = minutes("LICTOR_MODEL_SHORTEN_MINUTES");
     let check_seed = |seed: u64| {
-        let profile = (seed % 2 == 1).then_some(Operation::SetStrict(true));
-        let operations =
-            [profile.as_slice(), &[Operation::Intrude], &sequence::generate(seed, count)];
+        let operations = [&[Operation::Intrude][..], &sequence::generate(seed, count)];
         let family = if seed % 4 < 2 { Family::Ipv4 } else { Family::Ipv6 };
         check(&format!("seed {seed}"), family, &operations.concat(), shorten_for);
     };

@@ -11,7 +11,7 @@ use super::{
     topology::{Caller, Dc, Flow, Instance, Node, Part, Service, Version},
 };
 
-/// The first seed runs on IPv6, and the second under the strict profile.
+/// The first seed runs on IPv6.
 pub(super) const FIXED_SEEDS: [u64; 2] = [328_550, 93_327];
 pub(super) const OPERATIONS_PER_SEED: usize = 16;
 
@@ -51,7 +51,6 @@ pub(super) const ROUTINE_WORK: [Operation; 54] = [
     SetIntention(Source::ProdNamespace, Service::Db, Some(Access::Deny)),
     SetIntention(Source::ProdNamespace, Service::Db, None),
     SetIntention(Source::Caller(Caller::Web), Service::Feed, Some(Access::Deny)),
-    SetStrict(true),
     RotateToken(SIDECAR, false),
     RotateToken(Part::Caller(Caller::Web), false),
     RotateToken(Part::Caller(Caller::Jobs), true),
@@ -62,6 +61,8 @@ pub(super) const ROUTINE_WORK: [Operation; 54] = [
     Drain(Part::TerminatingGateway(Dc::Dc1, 1)),
     UpgradeAgent(Node::Apps(Dc::Dc2, 2)),
     UpgradeAgent(Node::Server(Dc::Dc1, 1)),
+    WeakenAclFile(Node::Apps(Dc::Dc1, 1)),
+    WeakenAclFile(Node::Server(Dc::Dc2, 2)),
     RestartWithoutServers(SIDECAR),
     RestartWithoutServers(Part::Caller(Caller::EnvoyShop)),
     RotateEncryptionKey(Dc::Dc2),
@@ -72,7 +73,6 @@ pub(super) const ROUTINE_WORK: [Operation; 54] = [
     RunFailingProgram(Instance(Service::Api, Dc::Dc1, 1)),
     Break(SIDECAR, Fault::TokenDeleted),
     Repair(SIDECAR),
-    SetStrict(false),
     Peering(Change::Establish),
     Peering(Change::SetAllowed(Side::Mesh, true)),
     Peering(Change::SetAllowed(Side::Peer, true)),

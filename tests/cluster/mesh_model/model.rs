@@ -36,7 +36,7 @@ values! {
         CutOff,
         /// An application accepts new calls, but does not respond.
         Hung,
-        /// A sidecar keeps serving without updates, except under the strict profile.
+        /// The deletion revokes the certificates of the token.
         TokenDeleted,
         /// The token is revoked by hand, and then deleted.
         TokenRevoked,
@@ -91,7 +91,6 @@ pub(super) struct Model {
     pub(super) is_certificate_expired: bool,
     /// Whether the host names of [`Service::Legacy`] have their second address.
     pub(super) is_legacy_moved: bool,
-    pub(super) is_strict: bool,
     pub(super) revocations: usize,
     pub(super) wan_round_trip_ms: u16,
     /// Root rotations since the last state without a fault.
@@ -155,7 +154,6 @@ impl Model {
             taken_port: None,
             is_certificate_expired: false,
             is_legacy_moved: false,
-            is_strict: false,
             revocations: 0,
             wan_round_trip_ms: 0,
             missed_rotations: 0,
@@ -191,8 +189,7 @@ impl Model {
     }
 
     pub(super) fn is_revoked(&self, part: Part) -> bool {
-        let fault = self.faults.get(&part);
-        fault == Some(&Fault::TokenRevoked) || self.is_strict && fault == Some(&Fault::TokenDeleted)
+        matches!(self.faults.get(&part), Some(Fault::TokenRevoked | Fault::TokenDeleted))
     }
 
     pub(super) fn is_healthy(&self, instance: Instance) -> bool {

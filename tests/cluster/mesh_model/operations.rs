@@ -66,10 +66,11 @@ pub(super) enum Operation {
     RenewCertificate,
     /// Gives the host names of the external service other addresses.
     MoveLegacy,
-    /// Reloads the primary's servers with a security profile.
-    SetStrict(bool),
-    /// Another team tries to take over `db`, and under the strict profile the mesh gateways.
+    /// Another team tries to take over `db` and the mesh gateways.
     Intrude,
+    /// Upgrades an agent in place to a file without the default deny, calls it without a token, and
+    /// undoes the change.
+    WeakenAclFile(Node),
     /// Writes a new token into a proxy's file. With `true`, the old one is then revoked.
     RotateToken(Part, bool),
     /// Gives the servers a new first encryption key, with two rounds of restarts in place.
@@ -169,6 +170,7 @@ impl Operation {
             RotateRoot
                 | Rebuild
                 | Intrude
+                | WeakenAclFile(_)
                 | RotateToken(..)
                 | RotateEncryptionKey(_)
                 | RunFailingProgram(_)
@@ -232,8 +234,7 @@ impl Operation {
             }
             // The model has no notion of a change of health while proxies wait.
             Rebuild | RestoreSecondary if model.faults.is_empty() => {}
-            SetStrict(it) if model.faults.is_empty() => model.is_strict = it,
-            Intrude | RotateEncryptionKey(_) if model.faults.is_empty() => {}
+            Intrude | WeakenAclFile(_) | RotateEncryptionKey(_) if model.faults.is_empty() => {}
             RunFailingProgram(it) if model.faults.is_empty() && !it.is_external() => {}
             Peering(it) if model.faults.is_empty() => it.update(&mut model.config.peering)?,
             DelayWan(millis) => model.wan_round_trip_ms = millis,
@@ -290,8 +291,8 @@ impl Operation {
             RotateRoot => rotate_root(mesh.server(after, Dc::Dc1)),
             Peering(change) => change.perform(mesh, after),
             Rebuild => operator::restore_and_rebuild(mesh, after),
-            SetStrict(_) => teams::set_profile(mesh, after),
             Intrude => teams::intrude(mesh, after),
+            WeakenAclFile(node) => teams::weaken_acl_file(mesh, node),
             RotateToken(part, revokes) => teams::rotate_token(mesh, after, part, revokes),
             RotateEncryptionKey(dc) => secrets::rotate_key(mesh, dc),
             RunFailingProgram(it) => mesh.run_failing_program(it),
@@ -324,7 +325,7 @@ impl Operation {
             }
             // A client agent ends its proxies' streams, so that they get its new policy.
             SetDefaultPolicy(_) => Dc::ALL.map(reconnect).into(),
-            UpgradeAgent(node) => vec![reconnect(node.dc())],
+            UpgradeAgent(node) | WeakenAclFile(node) => vec![reconnect(node.dc())],
             RotateEncryptionKey(dc) => vec![reconnect(dc)],
             Peering(Change::KillLeader(_)) => vec![reconnect(Dc::Dc1)],
             // The catalog is empty until the agents have synced.
@@ -332,7 +333,6 @@ impl Operation {
                 .filter(|it| it.dc() == Dc::Dc2)
                 .map(|it| (Part::Machine(it), Fault::Killed))
                 .collect(),
-            Break(_, Fault::TokenDeleted) if !before.is_strict => Vec::new(),
             Break(part, fault) => vec![(part, fault)],
             Repair(part) => vec![(part, before.faults[&part])],
             _ => Vec::new(),

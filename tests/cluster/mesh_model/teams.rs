@@ -1,6 +1,6 @@
-//! Switches the security profile, rotates tokens, and makes the requests of another team.
+//! Rotates tokens, and makes the requests of another team and of a caller without a token.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     deployment::{Deployment, create_token, put},
@@ -10,22 +10,6 @@ use super::{
     topology::{Dc, Node, Part},
 };
 use crate::federation::{self, get, wait_for};
-
-pub(super) fn set_profile(mesh: &Deployment, model: &Model) {
-    let profile = if model.is_strict { "strict" } else { "consul" };
-    for node in Node::all().filter(|it| matches!(it, Node::Server(Dc::Dc1, _))) {
-        mesh.machine(node).write_config("profile.json", &json!({"security": {"profile": profile}}));
-        put(mesh.machine(node), "/v1/agent/reload", &Value::Null);
-    }
-    for dc in Dc::ALL {
-        wait_for("the profile on all servers", || {
-            let report = get(mesh.server(model, dc), "/v1/internal/security")?;
-            let is_set = report["Settings"]["Profile"] == profile
-                && report["UnansweredServers"] == json!([]);
-            if is_set { Ok(()) } else { Err(report.to_string()) }
-        });
-    }
-}
 
 pub(super) fn intrude(mesh: &Deployment, model: &Model) {
     let write = json!({"policy": "write", "intentions": "write"});
@@ -40,11 +24,10 @@ pub(super) fn intrude(mesh: &Deployment, model: &Model) {
     let commands = [
         "config delete -kind service-resolver -name DB",
         "config delete -kind service-defaults -name DB",
+        "services register -kind mesh-gateway -name blog -port 9",
     ];
-    let gateway =
-        model.is_strict.then_some("services register -kind mesh-gateway -name blog -port 9");
     for dc in Dc::ALL {
-        for command in commands.into_iter().chain(gateway) {
+        for command in commands {
             let output = mesh.server(model, dc).sh(&format!("consul {command} -token {secret}"));
             assert!(
                 String::from_utf8_lossy(&output.stderr).contains("security rule"),
@@ -52,7 +35,21 @@ pub(super) fn intrude(mesh: &Deployment, model: &Model) {
             );
         }
     }
-    secrets::expect_denials(mesh, &token, Dc::ALL.len() * (commands.len() + gateway.iter().len()));
+    secrets::expect_denials(mesh, &token, Dc::ALL.len() * commands.len());
+}
+
+pub(super) fn weaken_acl_file(mesh: &mut Deployment, node: Node) {
+    for config in [json!({"acl": {"default_policy": "allow"}}), json!({})] {
+        mesh.machine(node).write_config("weak.json", &config);
+        mesh.upgrade_agent(node);
+        wait_for("the refusal of a caller without a token", || {
+            let command = "CONSUL_HTTP_TOKEN= consul services register -name intruder";
+            let output = mesh.machine(node).sh(command);
+            assert!(!output.status.success(), "{output:?}");
+            let error = String::from_utf8_lossy(&output.stderr).into_owned();
+            if error.contains("lacks permission") { Ok(()) } else { Err(error) }
+        });
+    }
 }
 
 pub(super) fn rotate_token(mesh: &mut Deployment, model: &Model, part: Part, revokes: bool) {
