@@ -115,7 +115,7 @@ fn upgrade_release(cluster: &Cluster, enables_gateways: bool) {
 
 /// Returns the servers' HTTP response, with its status line and headers.
 fn get(cluster: &Cluster, path: &str) -> String {
-    cluster.client(&request("GET", path, "", ""))
+    cluster.client(&request("GET", path, cluster.token(), ""))
 }
 
 fn wait_for_text(what: &str, text: &str, probe: impl Fn() -> Result<String, String>) {

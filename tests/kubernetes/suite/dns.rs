@@ -179,7 +179,7 @@ pub(crate) fn not_ready_leaves(cluster: &Cluster) {
         println!("  {name}: {} ms", took.as_millis());
         assert!(took < Duration::from_secs(2), "{name}: the pod left after {took:?}");
     }
-    let checks = cluster.client(&request("GET", "/v1/health/checks/echo", "", ""));
+    let checks = cluster.client(&request("GET", "/v1/health/checks/echo", cluster.token(), ""));
     assert!(checks.contains("critical") && !checks.contains("passing"), "{checks}");
     cluster.kubectl(&["-n", DEMO, "exec", &pod, "-c", "app", "--", "touch", "/tmp/ready"]);
     expect_addresses(cluster, "echo", &format!("@{address} echo.service.consul"), 20);

@@ -122,7 +122,7 @@ pub(crate) fn is_not_stolen(cluster: &Cluster) {
     let address = cluster.kubectl(&address);
     eventually("the new owner's pod is registered", 20, || {
         let list = "/v1/catalog/service/echo";
-        let answer = cluster.client(&request("GET", list, "", ""));
+        let answer = cluster.client(&request("GET", list, cluster.token(), ""));
         if answer.contains(&address) { Ok(()) } else { Err(answer) }
     });
     run_claims_command(cluster, &["set", "echo", DEMO]);
@@ -146,7 +146,7 @@ pub(crate) fn shared_account_gives_no_dns_record(cluster: &Cluster) {
     cluster.apply(&worker).unwrap_or_else(|error| panic!("{error}"));
     cluster.kubectl(&["-n", DEMO, "wait", "--for=condition=Ready", "pod/worker", "--timeout=60s"]);
     let catalog = |name: &str| {
-        cluster.client(&request("GET", &format!("/v1/catalog/service/{name}"), "", ""))
+        cluster.client(&request("GET", &format!("/v1/catalog/service/{name}"), cluster.token(), ""))
     };
     let (proxies, instances) = (catalog("echo-sidecar-proxy"), catalog("echo"));
     assert!(proxies.contains("worker-echo-sidecar-proxy"), "{proxies}");
@@ -168,7 +168,7 @@ pub(crate) fn deleted_namespaces_own_nothing(cluster: &Cluster) {
     });
 }
 
-/// ACL bootstrap only works from a server's own pod, and writes need a token.
+/// ACL bootstrap only works from a server's own pod, and writes and the catalog need a token.
 pub(crate) fn tokens(cluster: &Cluster) {
     let status = |path: &str, token: &str, body: &str| {
         let answer = cluster.client(&request("PUT", path, token, body));
@@ -179,6 +179,8 @@ pub(crate) fn tokens(cluster: &Cluster) {
     for (token, expected) in [(cluster.token(), " 200 "), ("", " 403 ")] {
         let answer = status(PROTECTED_KV_ENTRY.0, token, PROTECTED_KV_ENTRY.1);
         assert!(answer.contains(expected), "{answer}");
+        let catalog = cluster.client(&request("GET", "/v1/catalog/services", token, ""));
+        assert_eq!(catalog.contains("echo"), !token.is_empty(), "{catalog}");
     }
 }
 

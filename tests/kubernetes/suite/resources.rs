@@ -71,7 +71,10 @@ fn valid_manifests(n: &str) -> String {
 /// number `n`.
 fn synced_kinds(cluster: &Cluster, n: &str) -> Vec<&'static str> {
     let ask = |[_, _, _, path, _]: [&str; 5]| {
-        format!("{} | tr -d '\\r\\n'; echo .\n", request("GET", &format!("/v1/{path}"), "", ""))
+        format!(
+            "{} | tr -d '\\r\\n'; echo .\n",
+            request("GET", &format!("/v1/{path}"), cluster.token(), "")
+        )
     };
     let answers = cluster.client(&VALID_RESOURCES.map(ask).concat());
     let found = VALID_RESOURCES.iter().zip(answers.lines());

@@ -19,7 +19,7 @@ const SERVER_PODS: [&str; 3] = ["lictor-server-0", "lictor-server-1", "lictor-se
 /// Reads the catalog in a loop from outside the mesh, retrying each read once.
 const READ_LOOP_SCRIPT: &str = r#"
 get() {
-  printf 'GET /v1/catalog/services HTTP/1.1\r\nHost: lictor\r\nConnection: close\r\n\r\n' |
+  printf 'GET /v1/catalog/services HTTP/1.1\r\nHost: lictor\r\nX-Consul-Token: TOKEN\r\nConnection: close\r\n\r\n' |
     timeout 8 openssl s_client -quiet -ign_eof -connect lictor-server.lictor.svc:8501 2>/dev/null | grep -q consul
 }
 i=0; while :; do i=$((i + 1)); if get || get; then echo "ok $i"; else echo "failed $i"; fi; done"#;
@@ -136,7 +136,7 @@ pub(crate) fn own_certificates(cluster: &Cluster) {
 /// traffic must keep working meanwhile.
 pub(crate) fn rolling_restart(cluster: &Cluster) {
     let before = pod_uids_and_addresses(cluster);
-    let reads = Stream::exec("client", READ_LOOP_SCRIPT);
+    let reads = Stream::exec("client", &READ_LOOP_SCRIPT.replace("TOKEN", cluster.token()));
     reads.wait_for("a read is answered", 20, |line| line == "ok 1");
     let writes = Stream::shell(WRITER);
     writes.wait_for("a write is acknowledged", 20, |line| line == "ok 1");

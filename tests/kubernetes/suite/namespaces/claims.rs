@@ -56,7 +56,7 @@ pub(crate) fn foreign_names_are_refused(cluster: &Cluster) {
         if log.is_empty() { Err("its log is empty".to_owned()) } else { Ok(log) }
     });
     assert!(!log.contains("certificate issued"), "{log}");
-    let catalog = cluster.client(&request("GET", "/v1/catalog/services", "", ""));
+    let catalog = cluster.client(&request("GET", "/v1/catalog/services", cluster.token(), ""));
     assert!(catalog.contains(&format!("shop.{PRODUCTION}")), "{catalog}");
     assert!(!catalog.contains(&name), "{catalog}");
     assert_eq!(owned_names(cluster, LEGACY), ["till", "till-admin"]);

@@ -87,7 +87,7 @@ items:
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
-          ports: [{name: http, containerPort: 8080}, {name: named, containerPort: 8081}]
+          ports: [{name: http, containerPort: 8080}, {name: named, containerPort: 8081}, {containerPort: 7071}]
           command:
             - sh
             - -ec
@@ -95,7 +95,7 @@ items:
               trap 'exit 0' TERM
               case $POD_IP in *:*) POD_IP=[$POD_IP] ;; esac
               set -f
-              for address in 8080 8081 8082 9090 6060 $POD_IP:7070 127.0.0.1:7071 127.0.0.1:7072; do
+              for address in 8080 8081 8082 9090 6060 6161 $POD_IP:7070 127.0.0.1:7071 127.0.0.1:7072; do
                 port=${address##*:}
                 mkdir -p /tmp/$port/cgi-bin
                 echo $POD:$port > /tmp/$port/index.html
@@ -111,6 +111,7 @@ items:
       labels: {app: store, color: green, peer: "true"}
       annotations:
         lictor.dev/connect-service: store
+        lictor.dev/inbound-port-ranges: 6100-6199
         prometheus.io/scrape: "true"
         prometheus.io/port: "6060"
         prometheus.io/path: /metrics
@@ -121,7 +122,7 @@ items:
       tolerations: [{key: lictor.dev/test, operator: Exists}]
       containers:
         - <<: *server
-          ports: [{name: http, containerPort: 8080}, {name: named, containerPort: 8082}]
+          ports: [{name: http, containerPort: 8080}, {name: named, containerPort: 8082}, {containerPort: 7071}]
   # Nothing sets the condition of this readiness gate, so `grey` and `red` never become ready.
   - <<: *pod
     metadata:

@@ -24,6 +24,8 @@ const PORT_ACCESS_CASES: &[Case] = &[
         "$blue:7072 $blue:5000 $blue:19000/ready $blue:20600/graceful_startup",
         Failure,
     ),
+    case("an undeclared port", "$blue:6161", Failure),
+    case("a port in a declared range", "$green:6161", All(&["green:6161"])),
     case("a Service that names an upstream's port", "store-blue:5000", Failure),
     case(
         "a caller without an intention",
