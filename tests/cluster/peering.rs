@@ -36,6 +36,10 @@ impl Cluster {
                 "retry_join": [format!("10.0.0.{first}")], "retry_interval": "1s",
             });
             machine.write_config("cluster.json", &config);
+            if offset < count {
+                // The agents have no TLS, and Envoy gets its key from a server.
+                machine.write_config("keys.json", &json!({"security": {"allow_plaintext": true}}));
+            }
             machine.use_token(MANAGEMENT_TOKEN);
             machine.launch(flags);
             machine

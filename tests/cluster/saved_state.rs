@@ -108,6 +108,8 @@ fn start_agent(network: &Network, host: u8, down_policy: &str) -> Machine {
     if host == 1 {
         (config["server"], config["bootstrap_expect"]) = (json!(true), json!(1));
         config["acl"]["tokens"]["initial_management"] = json!(MANAGEMENT_TOKEN);
+        // The agents have no TLS, and Envoy gets its key from the server.
+        config["security"] = json!({"allow_plaintext": true});
     }
     machine.write_config("agent.json", &config);
     machine.use_token(MANAGEMENT_TOKEN);
