@@ -12,12 +12,14 @@ use crate::{
 };
 
 /// Command blocks that contain any of these strings are not run here.
-const EXCLUDED_COMMAND_MARKERS: [&str; 12] = [
+const EXCLUDED_COMMAND_MARKERS: [&str; 13] = [
     // Commands that change the Helm release. They are tested in the modules `install`, `servers`
     // and `drills`.
     "helm ",
     "delete pvc",
     "statefulset",
+    // A retained volume would outlast the suite.
+    "patch pv",
     // Commands that create a namespace. The module `namespaces` runs those for the example.
     "create namespace",
     // Commands that rotate keys. The modules `drills` and `operator` test them.
