@@ -17,7 +17,7 @@ fn terminating_gateway_controls_access_to_external_services() {
     let egress = Egress::start(&network);
     linked_services::plain_and_tls_services_respond(&egress);
     linked_services::subsets_and_http_intentions_apply(&egress);
-    linked_services::only_service_without_write_permission_fails(&egress);
+    linked_services::new_links_need_no_change_of_the_token(&egress);
     linked_services::client_agent_follows_links_while_traffic_flows(&egress);
     linked_services::critical_instances_cause_failover(&egress);
     linked_services::explain_and_top_name_the_gateway(&egress);

@@ -38,7 +38,8 @@ impl Cluster {
             machine.write_config("cluster.json", &config);
             if offset < count {
                 // The agents have no TLS, and Envoy gets its key from a server.
-                machine.write_config("keys.json", &json!({"security": {"allow_plaintext": true}}));
+                let security = json!({"allow_plaintext": true, "mesh_gateways": ["edge"]});
+                machine.write_config("security.json", &json!({"security": security}));
             }
             machine.use_token(MANAGEMENT_TOKEN);
             machine.launch(flags);

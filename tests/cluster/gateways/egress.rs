@@ -12,7 +12,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    federation::{MANAGEMENT_TOKEN, get, put, send_until_accepted, wait_for},
+    federation::{MANAGEMENT_TOKEN, put, send_until_accepted, wait_for},
     host::{Host, create_token, write_entry},
 };
 
@@ -48,11 +48,6 @@ const HTTP_SERVERS: [(&str, u16); 8] = [
 /// The upstreams of [`WEB`].
 const UPSTREAMS: [(&str, u16); 5] =
     [("ledger", 9001), ("billing", 9002), ("search", 9003), ("payroll", 9004), ("archive", 9005)];
-/// The services that the gateway's token may write from the start.
-const WRITABLE_SERVICES: [&str; 10] = [
-    GATEWAY, "ledger", "standby", "billing", "search", "archive", "printer", "secure", "www",
-    "mail",
-];
 
 /// Responds to one HTTP request with the server's name and the client's address.
 const HTTP_SCRIPT: &str = r#"
@@ -70,7 +65,6 @@ pub(super) struct Egress {
     _outside: Host,
     /// The CA of the TLS server.
     pub(super) ca_file: PathBuf,
-    gateway_token: String,
 }
 
 impl Egress {
@@ -84,7 +78,7 @@ impl Egress {
         // The sidecar cannot resolve the other names, so it must find them in the traffic.
         shop.machine.add_host(OUTSIDE_ADDRESS, MAIL_HOST);
 
-        let gateway_token = create_token(&server, &WRITABLE_SERVICES);
+        let gateway_token = create_token(&server, &[GATEWAY]);
         let flags = format!(
             "-gateway terminating -register -service {GATEWAY} -address {GATEWAY_ADDRESS}:8443"
         );
@@ -112,7 +106,7 @@ impl Egress {
         fs::write(&ca_file, &certificate.ca_pem).unwrap();
         fs::set_permissions(network.dir(), Permissions::from_mode(0o755)).unwrap();
         let outside = start_outside_servers(network, &certificate);
-        Self { client, shop, server, _outside: outside, ca_file, gateway_token }
+        Self { client, shop, server, _outside: outside, ca_file }
     }
 
     /// Replaces the gateway's config entry.
@@ -132,16 +126,6 @@ impl Egress {
             "Check": {"CheckID": id, "Name": id, "ServiceID": id, "Status": status},
         });
         send_until_accepted(&self.server, &Method::PUT, "/v1/catalog/register", &registration);
-    }
-
-    /// Adds `service:write` on `service` to the gateway's token.
-    pub(super) fn grant_write(&self, service: &str) {
-        let tokens = get(&self.server, "/v1/acl/tokens").unwrap();
-        let mut tokens = tokens.as_array().unwrap().iter();
-        let mut token = tokens.find(|it| it["SecretID"] == self.gateway_token).unwrap().clone();
-        token["ServiceIdentities"].as_array_mut().unwrap().push(json!({"ServiceName": service}));
-        let path = format!("/v1/acl/token/{}", token["AccessorID"].as_str().unwrap());
-        send_until_accepted(&self.server, &Method::PUT, &path, &token);
     }
 }
 

@@ -72,16 +72,14 @@ pub(super) fn subsets_and_http_intentions_apply(egress: &Egress) {
     egress.client.assert_output(&call("search", "/admin"), "403", 1);
 }
 
-pub(super) fn only_service_without_write_permission_fails(egress: &Egress) {
+pub(super) fn new_links_need_no_change_of_the_token(egress: &Egress) {
     add_service(egress, "payroll", "payroll");
     add_service(egress, "archive", "archive");
     egress.link(&ledger_and(&["payroll", "archive"]));
-    // The response shows that the caller and the gateway have the new entry.
-    wait_for_response(egress, "archive", "archive");
-    egress.client.assert_output(&call("payroll", "/"), NO_RESPONSE, 3);
-    egress.client.assert_output(&call("archive", "/"), &through_gateway("archive"), 3);
-    egress.grant_write("payroll");
-    wait_for_response(egress, "payroll", "payroll");
+    for service in ["archive", "payroll"] {
+        wait_for_response(egress, service, service);
+        egress.client.assert_output(&call(service, "/"), &through_gateway(service), 3);
+    }
 }
 
 pub(super) fn client_agent_follows_links_while_traffic_flows(egress: &Egress) {

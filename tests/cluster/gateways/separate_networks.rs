@@ -13,7 +13,7 @@ use crate::{
 };
 
 const CALLER: &str = "web";
-const MESH_GATEWAY: &str = "border";
+const MESH_GATEWAY: &str = "mesh-gateway";
 const TERMINATING_GATEWAY: &str = "egress";
 
 // The caller's ports for the services of the other datacenter.
