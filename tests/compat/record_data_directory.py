@@ -424,6 +424,17 @@ def run_server(binary, level, directory):
         server.wait()
 
 
+def drop_proxy_indexes(value):
+    """Removes the ModifyIndex of each proxy. An upgrade from level 0 gives the proxy a virtual address."""
+    if isinstance(value, dict):
+        if value.get("Kind") == "connect-proxy":
+            value.pop("ModifyIndex", None)
+        value = list(value.values())
+    if isinstance(value, list):
+        for item in value:
+            drop_proxy_indexes(item)
+
+
 def without_owner(member):
     return member.replace(uid=0, gid=0, uname="", gname="", mtime=int(member.mtime), deep=False)
 
@@ -447,6 +458,8 @@ def main():
         GOLDENS.mkdir(exist_ok=True)
         with tarfile.open(archive, "w:gz") as output:
             output.add(directory / "data", "data", filter=without_owner)
+    if level == 0:
+        drop_proxy_indexes(responses)
     recording = {"Config": shared_config(level), "Token": MANAGEMENT_TOKEN, "Responses": responses}
     text = json.dumps(recording, indent=1, ensure_ascii=False)
     (GOLDENS / f"level-{level}.json").write_text(text + "\n", encoding="utf-8")
