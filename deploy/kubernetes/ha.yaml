@@ -327,7 +327,6 @@ data:
         "provider=k8s namespace=lictor label_selector=\"app.kubernetes.io/component=server,app.kubernetes.io/instance=lictor,app.kubernetes.io/name=lictor\""
       ],
       "server": true,
-      "server_rejoin_age_max": "87600h",
       "tls": {
         "auto": true,
         "auto_names": [
@@ -5037,7 +5036,7 @@ spec:
         app.kubernetes.io/instance: lictor
         app.kubernetes.io/component: server
       annotations:
-        lictor.dev/config-checksum: a3d9a284cf6a027b9b8d4ced9d0d7e90732a1eadee1c73a36229a466b56f2f8a
+        lictor.dev/config-checksum: bd43dfaa034d20a4f252e437ef1f8449f26154dfaa0f9422cec7e45d91116b76
         lictor.dev/leaves-on-scale-down: "true"
         consul.hashicorp.com/connect-inject: "false"
     spec:

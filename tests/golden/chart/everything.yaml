@@ -714,7 +714,6 @@ data:
         "provider=k8s namespace=mesh-system label_selector=\"app.kubernetes.io/component=server,app.kubernetes.io/instance=lictor,app.kubernetes.io/name=lictor\""
       ],
       "server": true,
-      "server_rejoin_age_max": "87600h",
       "telemetry": {
         "disable_hostname": true,
         "prometheus_retention_time": "1m"
@@ -1980,7 +1979,7 @@ spec:
         team: "platform"
         tier: "1"
       annotations:
-        lictor.dev/config-checksum: 99d65a526e43e6ab97bfe2eb7151fb3f3504de4b68790a4a301e662d17842eda
+        lictor.dev/config-checksum: 4cfd17dbb66a9f18a24aa5966dbdb9e2c2885522e58b9939acc7cafd14f089ed
         lictor.dev/leaves-on-scale-down: "true"
         consul.hashicorp.com/connect-inject: "false"
         example.com/a: b
