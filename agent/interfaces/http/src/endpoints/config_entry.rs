@@ -93,7 +93,7 @@ pub(super) fn authorize_routing_targets(
 }
 
 /// Applies the security rules to a change of an entry. `name` has the spelling of the request.
-pub(super) async fn enforce_profile(
+pub(super) async fn enforce_rules(
     cx: &Context,
     kind: &str,
     name: &str,
@@ -235,7 +235,7 @@ async fn propose(
     name: &str,
     command: ConfigEntryCommand,
 ) -> Result<bool, HttpError> {
-    let command = enforce_profile(cx, kind, name, Command::ConfigEntry(Box::new(command))).await?;
+    let command = enforce_rules(cx, kind, name, Command::ConfigEntry(Box::new(command))).await?;
     cx.propose(validate_change(cx, command).await?).await
 }
 

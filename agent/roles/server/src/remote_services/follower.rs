@@ -180,7 +180,7 @@ impl Follower {
                 self.publish(|_| Some(RemoteService::Current(view.catalog.mesh(None))));
             }
             let Ok(Some(message)) = messages.message().await else { break };
-            if self.check_profile(server).is_err() {
+            if self.check_federation(server).is_err() {
                 break;
             }
             let Ok(next) = apply_message(&view, message) else { break };
@@ -260,7 +260,7 @@ impl Follower {
         }
     }
 
-    fn check_profile(&self, server: SocketAddr) -> Result<(), Failure> {
+    fn check_federation(&self, server: SocketAddr) -> Result<(), Failure> {
         let state = self.shared.store.snapshot();
         let refusal = federation::refusal(&self.shared.forwarder, &state.cluster, server);
         refusal.map_or(Ok(()), |it| Err((RemoteProblem::Unreachable, it.to_string())))
@@ -268,7 +268,7 @@ impl Follower {
 
     async fn open(&self, trust_domain: &str) -> Result<OpenStream, Failure> {
         let (server, connection) = self.connect().await?;
-        self.check_profile(server)?;
+        self.check_federation(server)?;
         let request = v1::EndpointsRequest {
             protocol_version: PROTOCOL_VERSION,
             service: self.key.service.as_str().to_owned(),

@@ -40,7 +40,7 @@ use serde_json::json;
 
 use super::super::{
     Context, HttpError, Request, Response,
-    config_entry::{enforce_profile, validate_change},
+    config_entry::{enforce_rules, validate_change},
     write_warning::with_warning,
 };
 use super::sample_request::sample_request;
@@ -326,7 +326,7 @@ async fn upsert(
     let command = IntentionCommand::Upsert { destination, source };
     let command = Command::Intention(Box::new(command));
     let mut command =
-        enforce_profile(cx, SERVICE_INTENTIONS, &wanted.destination_name, command).await?;
+        enforce_rules(cx, SERVICE_INTENTIONS, &wanted.destination_name, command).await?;
     if is_l7 {
         command = validate_change(cx, command).await?;
     }
@@ -357,7 +357,7 @@ async fn delete(cx: &Context, source: &str, destination: &str) -> Result<(), Htt
         source: fold(source).into(),
     };
     let command = Command::Intention(Box::new(command));
-    match cx.propose(enforce_profile(cx, SERVICE_INTENTIONS, destination, command).await?).await? {
+    match cx.propose(enforce_rules(cx, SERVICE_INTENTIONS, destination, command).await?).await? {
         true => Ok(()),
         false => Err(HttpError::NoIntention),
     }
