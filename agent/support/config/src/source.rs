@@ -598,6 +598,11 @@ section! {
             tls_min_version: Option<String> {
                 legacy_alias_of: "tls.defaults.tls_min_version", example: r#""tls12""#
             },
+            /// The only TLS 1.2 cipher suites to offer.
+            tls_cipher_suites: Option<String> {
+                legacy_alias_of: "tls.defaults.tls_cipher_suites",
+                example: r#""TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384""#
+            },
         }
         "DNS" {
             /// Domain that the DNS server serves. Case and leading or trailing dots are ignored.
@@ -692,8 +697,6 @@ section! {
             server_name: Option<Value> { ignored, example: r#""a.example""# },
             /// Snapshot agent, a feature of Consul Enterprise. Use the `snapshot` block.
             snapshot_agent: Option<Value> { ignored, example: r#"{"snapshot":{"retain":3}}"# },
-            /// The agent offers only secure cipher suites.
-            tls_cipher_suites: Option<Value> { ignored, example: r#""TLS_X""# },
             /// The order of cipher suites is fixed.
             tls_prefer_server_cipher_suites: Option<Value> { ignored, example: "true" },
             /// Client agents always stream catalog updates from the servers.

@@ -18,7 +18,7 @@ use arc_swap::ArcSwap;
 use lictor_api::{
     contract::server_name,
     error::NO_AGENT_CERTIFICATE,
-    tls::{Purpose, Roots, certified_key, provider},
+    tls::{Purpose, Roots, certified_key},
 };
 use lictor_config::{RuntimeConfig, runtime::TlsProtocol};
 use parking_lot::{Mutex, MutexGuard};
@@ -31,7 +31,7 @@ use tokio::{
 
 use super::{
     TlsError,
-    material::{self, Identity, versions},
+    material::{self, Identity, Offer},
     own::{self, OwnCertificate},
     role::{self, Role},
     server_ca::{JoinAuthority, ServerCa},
@@ -483,8 +483,7 @@ impl ConfigInputs {
         let Some(identity) = files.identity.clone().filter(|_| files.server) else {
             return Ok(None);
         };
-        let builder = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(versions(files.settings.min_version))?;
+        let builder = Offer::of(&files.settings).server_builder()?;
         let builder = if files.settings.verify_incoming {
             let mut mesh = Roots::empty();
             mesh.add_parsable_certificates(self.mesh.iter().cloned());
@@ -519,8 +518,8 @@ impl ConfigInputs {
             domain: files.domain.clone(),
             verify_server_hostname: files.verify_server_hostname,
         };
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(versions(files.settings.min_version))?
+        let builder = Offer::of(&files.settings)
+            .client_builder()?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(servers));
         let mut config = match identity.cloned() {

@@ -1,6 +1,6 @@
 //! Loads certificates, keys and CAs from files into rustls types.
 //!
-//! INVARIANT: only this module selects TLS versions.
+//! INVARIANT: only this module selects TLS versions and cipher suites.
 
 use std::{fs, path::Path, sync::Arc};
 
@@ -9,7 +9,10 @@ use lictor_api::{
     tls::{ClientVerifier, Roots, certified_key, provider},
 };
 use lictor_config::runtime::{MinVersion, TlsProtocol};
-use rustls::{ServerConfig, SupportedProtocolVersion};
+use rustls::{
+    ClientConfig, ConfigBuilder, ServerConfig, SupportedProtocolVersion, WantsVerifier,
+    crypto::CryptoProvider,
+};
 use rustls_pki_types::{
     CertificateDer, PrivateKeyDer,
     pem::{self, PemObject},
@@ -88,10 +91,9 @@ pub fn client_authorities(
 pub fn http_server(
     identity: Identity,
     clients: Option<Arc<Roots>>,
-    oldest: MinVersion,
+    offer: &Offer,
 ) -> Result<ServerConfig, rustls::Error> {
-    let builder =
-        ServerConfig::builder_with_provider(provider()).with_protocol_versions(versions(oldest))?;
+    let builder = offer.server_builder()?;
     let builder = match clients {
         None => builder.with_no_client_auth(),
         Some(roots) => builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(roots))),
@@ -101,12 +103,49 @@ pub fn http_server(
     Ok(config)
 }
 
-pub fn versions(oldest: MinVersion) -> &'static [&'static SupportedProtocolVersion] {
-    static TLS13_AND_TLS12: [&SupportedProtocolVersion; 2] =
-        [&rustls::version::TLS13, &rustls::version::TLS12];
-    match oldest {
-        MinVersion::Tls12 => &TLS13_AND_TLS12,
-        MinVersion::Tls13 => &TLS13_AND_TLS12[..1],
+/// The TLS versions and cipher suites that one protocol offers in its handshakes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Offer {
+    min_version: MinVersion,
+    /// The IANA names of the TLS 1.2 suites. Empty selects all supported ones.
+    cipher_suites: Vec<String>,
+}
+
+impl Offer {
+    pub fn of(protocol: &TlsProtocol) -> Self {
+        Self { min_version: protocol.min_version, cipher_suites: protocol.cipher_suites.clone() }
+    }
+
+    pub(super) fn server_builder(
+        &self,
+    ) -> Result<ConfigBuilder<ServerConfig, WantsVerifier>, rustls::Error> {
+        ServerConfig::builder_with_provider(self.provider()).with_protocol_versions(self.versions())
+    }
+
+    pub(super) fn client_builder(
+        &self,
+    ) -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, rustls::Error> {
+        ClientConfig::builder_with_provider(self.provider()).with_protocol_versions(self.versions())
+    }
+
+    fn versions(&self) -> &'static [&'static SupportedProtocolVersion] {
+        static TLS13_AND_TLS12: [&SupportedProtocolVersion; 2] =
+            [&rustls::version::TLS13, &rustls::version::TLS12];
+        match self.min_version {
+            MinVersion::Tls12 => &TLS13_AND_TLS12,
+            MinVersion::Tls13 => &TLS13_AND_TLS12[..1],
+        }
+    }
+
+    fn provider(&self) -> Arc<CryptoProvider> {
+        let mut provider = Arc::unwrap_or_clone(provider());
+        provider.cipher_suites.retain(|suite| {
+            let is_listed = |name: &String| suite.suite().as_str() == Some(name.as_str());
+            suite.tls13().is_some()
+                || self.cipher_suites.is_empty()
+                || self.cipher_suites.iter().any(is_listed)
+        });
+        Arc::new(provider)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! gRPC serves a certificate from the mesh CA unless `tls.grpc` configures one, because sidecars
 //! trust only the mesh's roots. HTTPS serves the configured files, or the mesh certificate if
-//! `tls.auto` is set. `tls_min_version` and `verify_incoming` apply to either kind of certificate.
+//! `tls.auto` is set. The other TLS settings apply to either kind of certificate.
 //!
 //! The mesh certificate is renewed at about 70% of its lifetime and whenever the active root
 //! changes. Open connections are not affected.
@@ -21,12 +21,12 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use lictor_api::{contract::server_name, tls::Roots};
-use lictor_config::{
-    RuntimeConfig,
-    runtime::{MinVersion, TlsProtocol},
-};
+use lictor_config::{RuntimeConfig, runtime::TlsProtocol};
 use lictor_core::state::{State, Topic, WatchSet};
-use lictor_transport::tls::{InternalRpc, RpcFiles, StagedRpc, TlsConfig, TlsError, material};
+use lictor_transport::tls::{
+    InternalRpc, RpcFiles, StagedRpc, TlsConfig, TlsError,
+    material::{self, Offer},
+};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::ServerConfig;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -66,8 +66,8 @@ pub struct ListenerTls {
 struct ListenerSettings {
     /// Roots for verifying HTTPS client certificates. `None` means that no certificate is required.
     clients: Option<Arc<Roots>>,
-    https_min_version: MinVersion,
-    grpc_min_version: MinVersion,
+    https_offer: Offer,
+    grpc_offer: Offer,
     /// Roots for verifying gRPC client certificates. `None` means that no certificate is required.
     grpc_clients: Option<Arc<Roots>>,
     /// The HTTPS configuration, if the operator provided a certificate for HTTPS.
@@ -101,8 +101,8 @@ impl ListenerFiles {
                 grpc_from_files: server_config_from_files("grpc", &tls.grpc)?.map(Arc::new),
                 grpc_clients: material::client_authorities("grpc", &tls.grpc)?,
                 clients: material::client_authorities("https", &tls.https)?,
-                https_min_version: tls.https.min_version,
-                grpc_min_version: tls.grpc.min_version,
+                https_offer: Offer::of(&tls.https),
+                grpc_offer: Offer::of(&tls.grpc),
                 names_in_files,
             },
             rpc: RpcFiles::load(config)?,
@@ -137,7 +137,7 @@ fn server_config_from_files(
     let (Some(identity), Some(path)) = (material::identity(files)?, &files.cert_file) else {
         return Ok(None);
     };
-    material::http_server(identity, clients, files.min_version)
+    material::http_server(identity, clients, &Offer::of(files))
         .map(Some)
         .map_err(|source| TlsError::Certificate { path: path.clone(), source })
 }
@@ -231,9 +231,9 @@ impl ListenerTls {
         loop {
             let identity = issued.borrow_and_update().clone().filter(|_| has_listener);
             let now = settings.borrow_and_update().clone();
-            for (listener, from_files, clients, min_version) in [
-                (&self.https, now.https_from_files, now.clients, now.https_min_version),
-                (&self.grpc, now.grpc_from_files, now.grpc_clients, now.grpc_min_version),
+            for (listener, from_files, clients, offer) in [
+                (&self.https, now.https_from_files, now.clients, &now.https_offer),
+                (&self.grpc, now.grpc_from_files, now.grpc_clients, &now.grpc_offer),
             ] {
                 // Prefer the TLS configuration from the operator's certificate files, and store it
                 // again. An earlier iteration of this loop may have overwritten it during a
@@ -241,7 +241,7 @@ impl ListenerTls {
                 if from_files.is_some() {
                     listener.store(from_files);
                 } else if let Some(identity) = &identity {
-                    match material::http_server(identity.clone(), clients, min_version) {
+                    match material::http_server(identity.clone(), clients, offer) {
                         Ok(server_config) => listener.store(Some(Arc::new(server_config))),
                         Err(error) => {
                             tracing::error!(%error, "a listener cannot use the auto_encrypt certificate");
@@ -301,8 +301,8 @@ impl ListenerTls {
         tokio::pin!(due);
         loop {
             let now = settings.borrow_and_update().clone();
-            let for_grpc = certificate.server_config(now.grpc_clients, now.grpc_min_version);
-            let for_https = certificate.server_config(now.clients, now.https_min_version);
+            let for_grpc = certificate.server_config(now.grpc_clients, &now.grpc_offer);
+            let for_https = certificate.server_config(now.clients, &now.https_offer);
             match (for_grpc, for_https) {
                 (Ok(for_grpc), Ok(for_https)) => {
                     let expiry = certificate.chain.get(..1).and_then(Expiry::of);
@@ -340,11 +340,11 @@ impl ListenerCertificate {
     fn server_config(
         &self,
         clients: Option<Arc<Roots>>,
-        min_version: MinVersion,
+        offer: &Offer,
     ) -> Result<ServerConfig, rustls::Error> {
         let key = PrivateKeyDer::Pkcs8(self.key.serialize_der().into());
         let identity = material::Identity { chain: self.chain.clone(), key };
-        material::http_server(identity, clients, min_version)
+        material::http_server(identity, clients, offer)
     }
 }
 

@@ -3,11 +3,11 @@
 //! The order of precedence is the protocol's own block, then `tls.defaults`, then the legacy keys.
 //! A legacy key for one protocol, such as `verify_incoming_https`, ranks above `tls.defaults`.
 //!
-//! INVARIANT: every listener inherits `verify_incoming` and `tls_min_version`.
+//! INVARIANT: every listener inherits `verify_incoming`, `tls_min_version` and `tls_cipher_suites`.
 
-use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, ops::RangeInclusive, path::PathBuf, time::Duration};
 
-use lictor_api::GoDuration;
+use lictor_api::{GoDuration, types::config_entry::gateway_cipher_suite};
 
 use super::{
     ConfigError, addresses,
@@ -32,6 +32,7 @@ pub(super) fn build(
         verify_outgoing: source.verify_outgoing,
         verify_server_hostname: source.verify_server_hostname,
         tls_min_version: source.tls_min_version.clone(),
+        tls_cipher_suites: source.tls_cipher_suites.clone(),
         ..TlsFiles::default()
     };
     let rpc_legacy =
@@ -73,6 +74,7 @@ fn grpc(
     let restrictions = TlsFiles {
         verify_incoming: first(shared, |files| files.verify_incoming),
         tls_min_version: first_version(shared),
+        tls_cipher_suites: first_suites(shared),
         ..TlsFiles::default()
     };
     let mut grpc = protocol("grpc", &[own, &restrictions])?;
@@ -106,6 +108,18 @@ pub(super) fn with_warnings(mut config: RuntimeConfig, source: &TlsSource) -> Ru
             }
         }
     }
+    // Agents and gateways support the same suites.
+    let unsupported: BTreeSet<&String> = [&tls.internal_rpc, &tls.https, &tls.grpc]
+        .into_iter()
+        .flat_map(|protocol| &protocol.cipher_suites)
+        .filter(|suite| !suite.is_empty() && gateway_cipher_suite(suite).is_none())
+        .collect();
+    if !unsupported.is_empty() {
+        warnings.push(format!(
+            "tls_cipher_suites lists {unsupported:?}, which lictor never offers; list only ECDHE \
+             suites with AES-GCM or ChaCha20"
+        ));
+    }
     let is_inherited = tls.grpc.verify_incoming && source.grpc.verify_incoming.is_none();
     if is_inherited && !listen.grpc_tls.is_empty() {
         warnings.push(
@@ -131,6 +145,10 @@ fn first_version(choices: &[&TlsFiles]) -> Option<String> {
     first(choices, |files| files.tls_min_version.clone().filter(|version| !version.is_empty()))
 }
 
+fn first_suites(choices: &[&TlsFiles]) -> Option<String> {
+    first(choices, |files| files.tls_cipher_suites.clone().filter(|list| !list.trim().is_empty()))
+}
+
 fn protocol(name: &str, choices: &[&TlsFiles]) -> Result<TlsProtocol, ConfigError> {
     let version = first_version(choices);
     let protocol = TlsProtocol {
@@ -141,6 +159,9 @@ fn protocol(name: &str, choices: &[&TlsFiles]) -> Result<TlsProtocol, ConfigErro
         verify_incoming: first(choices, |files| files.verify_incoming).unwrap_or(false),
         verify_outgoing: first(choices, |files| files.verify_outgoing).unwrap_or(false),
         min_version: min_version(name, version.as_deref())?,
+        cipher_suites: first_suites(choices)
+            .map(|list| list.split(',').map(|suite| suite.trim().to_ascii_uppercase()).collect())
+            .unwrap_or_default(),
     };
     match (&protocol.cert_file, &protocol.key_file) {
         (Some(_), None) => Err(missing(name, "cert_file", "key_file")),

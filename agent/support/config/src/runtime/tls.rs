@@ -41,6 +41,9 @@ pub struct TlsProtocol {
     pub verify_outgoing: bool,
     /// Minimum TLS version. `key: tls_min_version`
     pub min_version: MinVersion,
+    /// The IANA names of the TLS 1.2 cipher suites to offer. Empty selects all supported ones.
+    /// `key: tls_cipher_suites`
+    pub cipher_suites: Vec<String>,
 }
 
 /// The minimum accepted TLS version.

@@ -72,8 +72,12 @@ section! {
             default: "TLSv1_2", bounds: "`TLS_AUTO`, `TLSv1_2` or `TLSv1_3`", reload: Live,
             example: r#""TLSv1_3""#
         },
-        /// TLS 1.2 cipher suites. The agent offers only secure suites.
-        tls_cipher_suites: Option<Value> { ignored, example: r#""TLS_X""# },
+        /// The only TLS 1.2 cipher suites to offer, by their IANA names. It does not affect TLS 1.3.
+        tls_cipher_suites: Option<String> {
+            default: "all ECDHE suites with AES-GCM or ChaCha20",
+            bounds: "names separated by commas; other suites are never offered", reload: Live,
+            example: r#""TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384""#
+        },
         /// Not needed: gRPC uses the `auto_encrypt` certificate whenever `tls.grpc` names none.
         use_auto_cert: Option<Value> { ignored, example: "true" },
     }

@@ -142,7 +142,7 @@ async fn gateway_certificate_is_rejected_as_a_server() {
         chain: chain.into_iter().map(CertificateDer::from).collect(),
         key: PrivateKeyDer::Pkcs8(key.serialize_der().into()),
     };
-    let served = material::http_server(identity, None, <_>::default()).unwrap();
+    let served = material::http_server(identity, None, &<_>::default()).unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(served));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

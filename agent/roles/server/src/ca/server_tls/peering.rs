@@ -13,7 +13,7 @@ use super::{ISSUE_RETRY_INTERVAL, ListenerTls, MeshCa};
 
 impl ListenerTls {
     /// Issues the certificate once this cluster has generated a token. Replaces it when it is due
-    /// for renewal, or when a reload changes the minimum TLS version. Never returns.
+    /// for renewal, or when a reload changes the TLS versions or cipher suites. Never returns.
     pub async fn serve_peering_certificate(&self, authority: &MeshCa, config: &RuntimeConfig) {
         let store = authority.server.store();
         let mut settings = self.settings.subscribe();
@@ -25,21 +25,21 @@ impl ListenerTls {
                 Some(peering_server_name(&config.datacenter, &state.ca.as_ref()?.trust_domain()))
             });
             let issued = authority.issue_listener_certificate(&[name.await]).await;
-            let min_version = settings.borrow().grpc_min_version;
+            let offer = settings.borrow().grpc_offer.clone();
             let installed = issued.map_err(|error| error.to_string()).and_then(|certificate| {
-                let tls = certificate.server_config(None, min_version);
+                let tls = certificate.server_config(None, &offer);
                 self.peering.store(Some(Arc::new(tls.map_err(|error| error.to_string())?)));
                 Ok(certificate)
             });
             match installed {
                 Ok(certificate) => {
-                    let other_version = async {
+                    let other_offer = async {
                         // `self` owns the sender, so the channel cannot close.
-                        drop(settings.wait_for(|now| now.grpc_min_version != min_version).await);
+                        drop(settings.wait_for(|now| now.grpc_offer != offer).await);
                     };
                     tokio::select! {
                         () = authority.wait_until_renewal_is_due(&certificate) => {}
-                        () = other_version => {}
+                        () = other_offer => {}
                     }
                 }
                 Err(error) => {

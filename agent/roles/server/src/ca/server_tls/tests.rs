@@ -1,6 +1,6 @@
 use std::path::Path;
 
-use lictor_config::Source;
+use lictor_config::{Source, runtime::MinVersion};
 use rcgen::CertificateParams;
 use rustls::{
     ClientConfig, ClientConnection, DEFAULT_VERSIONS, RootCertStore, ServerConnection,
@@ -159,6 +159,39 @@ async fn min_version_applies_to_mesh_certificate() {
     tokio::time::timeout(Duration::from_secs(10), refused).await.unwrap();
     stop.cancel();
     renewal_task.await.unwrap();
+}
+
+#[test]
+fn listeners_offer_only_the_listed_cipher_suites() {
+    let dir = tempfile::tempdir().unwrap();
+    let trusted = [write_certificate_files(dir.path(), "localhost")];
+    let name = || ServerName::try_from("localhost").unwrap();
+    // The certificate has an ECDSA key.
+    for (suites, has_tls12, is_warned) in [
+        (
+            "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
+            true,
+            false,
+        ),
+        ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", false, false),
+        ("TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA", false, true),
+    ] {
+        let mut source = Source::default();
+        source.tls.defaults.tls_cipher_suites = Some(suites.to_owned());
+        for files in [&mut source.tls.https, &mut source.tls.grpc] {
+            files.cert_file = Some(dir.path().join("cert.pem").display().to_string());
+            files.key_file = Some(dir.path().join("key.pem").display().to_string());
+        }
+        let config = lictor_config::build(source, true, Vec::new()).unwrap();
+        assert_eq!(config.warnings.concat().contains("never offers"), is_warned, "{suites}");
+        let settings = ListenerFiles::load(&config).unwrap().settings;
+        for server in [settings.https_from_files, settings.grpc_from_files].map(Option::unwrap) {
+            let tls12 = [&rustls::version::TLS12];
+            let old = handshake_with_versions(&tls12, server.clone(), &trusted, name());
+            assert_eq!(old.is_ok(), has_tls12, "{suites}: {old:?}");
+            handshake(server, &trusted, name()).unwrap();
+        }
+    }
 }
 
 #[tokio::test]
