@@ -22,7 +22,10 @@ use lictor_core::{
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use crate::{Server, ServerError, tokens::InitialTokens};
+use crate::{
+    Server, ServerError,
+    tokens::{InitialTokens, management_command},
+};
 
 const ACL_SETUP_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between reads of the Kubernetes Secret with the management token. An administrator may
@@ -99,6 +102,8 @@ enum BootstrapTokenError {
          another cluster; store an existing management token in the Secret"
     )]
     UnknownToken,
+    #[error("the token in the Secret was deleted; store a new secret to get another one")]
+    DeletedToken,
 }
 
 impl BootstrapTokenTask {
@@ -112,7 +117,9 @@ impl BootstrapTokenTask {
             let pause = match &result {
                 Ok(())
                 | Err(
-                    BootstrapTokenError::AlreadyBootstrapped | BootstrapTokenError::UnknownToken,
+                    BootstrapTokenError::AlreadyBootstrapped
+                    | BootstrapTokenError::UnknownToken
+                    | BootstrapTokenError::DeletedToken,
                 ) => SECRET_REREAD_INTERVAL,
                 Err(_) => ACL_SETUP_RETRY_INTERVAL,
             };
@@ -147,13 +154,12 @@ impl BootstrapTokenTask {
         let secret_id = self.read_or_create_token(store).await?;
         let secret_hash = (self.hash)(secret_id.expose());
         let state = self.server.store().snapshot();
-        if state.acl.token_by_secret(&secret_hash).is_some() {
-            return Ok(());
-        }
-        let reset = state.acl.bootstrap_index();
-        drop(state);
-        if reset != 0 && !self.is_enforced {
+        let is_missing = state.acl.token_by_secret(&secret_hash).is_none();
+        if is_missing && state.acl.bootstrap_index() != 0 && !self.is_enforced {
             return Err(BootstrapTokenError::UnknownToken);
+        }
+        if is_missing && state.acl.knows_initial_secret(&secret_hash) {
+            return Err(BootstrapTokenError::DeletedToken);
         }
         let token = Token {
             accessor_id: Uuid::new_v4().to_string(),
@@ -163,9 +169,14 @@ impl BootstrapTokenTask {
             create_time: jiff::Timestamp::now().to_string(),
             ..Token::default()
         };
-        let token = Box::new(StoredToken { token, secret_hash, expires: None });
-        self.server.propose(Command::Acl(AclCommand::Bootstrap { token, reset })).await?;
-        tracing::info!(target: "agent.server", secret = self.secret, "the token in the Secret is now a management token");
+        // The command also records the secret of an existing token, so that its deletion is final.
+        let token = StoredToken { token, secret_hash, expires: None };
+        let Some(command) = management_command(&state, &token) else { return Ok(()) };
+        drop(state);
+        self.server.propose(Command::Acl(command)).await?;
+        if is_missing {
+            tracing::info!(target: "agent.server", secret = self.secret, "the token in the Secret is now a management token");
+        }
         Ok(())
     }
 

@@ -160,7 +160,7 @@ async fn create_and_expire_tokens(server: &Server, initial: &InitialTokens) {
 
 /// Returns the command that the configured management token still needs. Creating the token also
 /// bootstraps the ACL system, so later bootstrap requests are rejected.
-fn management_command(state: &State, token: &StoredToken) -> Option<AclCommand> {
+pub(crate) fn management_command(state: &State, token: &StoredToken) -> Option<AclCommand> {
     let (acl, hash) = (&state.acl, &token.secret_hash);
     let token = || Box::new(token.clone());
     if state.cluster.feature_level >= INITIAL_TOKEN_LEVEL {

@@ -110,6 +110,23 @@ async fn bootstrapped_cluster_adds_token_from_secret_only_if_enforced() {
 }
 
 #[tokio::test]
+async fn deleted_token_stays_deleted_until_the_secret_changes() {
+    let task = BootstrapTokenTask { is_enforced: true, ..new_bootstrap_token_task().await };
+    let [first, second] = ["first", "second"].map(InMemorySecret::with_token);
+    task.ensure_management_token(&first).await.unwrap();
+    let stored =
+        task.server.store().snapshot().acl.token_by_secret(&hash("first")).unwrap().clone();
+    let deletion = AclCommand::DeleteTokens(vec![stored.token.accessor_id.clone()]);
+    task.server.propose(Command::Acl(deletion)).await.unwrap();
+    assert!(matches!(
+        task.ensure_management_token(&first).await,
+        Err(BootstrapTokenError::DeletedToken)
+    ));
+    task.ensure_management_token(&second).await.unwrap();
+    assert!(!is_management_token(&task, "first") && is_management_token(&task, "second"));
+}
+
+#[tokio::test]
 async fn creates_auth_method_without_binding_rules() {
     let server = start_single_server().await;
     let task = tokio::spawn(maintain_auth_method(server.clone(), "pods".to_owned()));
