@@ -39,10 +39,14 @@ fn mesh_gateways_of_the_primary_apply_everywhere_until_they_are_changed() {
     };
     wait_for_review(&client, 0, "No stored record");
     assert_response(&register(&secondary, 1), 403, &["security.mesh_gateways"]);
-    register(&client, 1);
-    within(LIMIT, "the client's finding", || {
-        text(&client.run("doctor")).contains("is not listed").then_some(())
-    });
+    // Repeating a stored registration is always allowed, so each attempt has another port.
+    let mut ports = 2..;
+    let mut wait_for_status = |member: &Member, status: u16| {
+        within(LIMIT, &format!("the status {status}"), || {
+            (register(member, ports.next().unwrap()).status == status).then_some(())
+        });
+    };
+    wait_for_status(&client, 403);
     assert_eq!(secondary.get("/v1/catalog/service/border"), json!([]));
 
     let listed = json!({"security": {"mesh_gateways": ["border"]}});
@@ -50,17 +54,15 @@ fn mesh_gateways_of_the_primary_apply_everywhere_until_they_are_changed() {
     wait_for_review(&client, 0, "move the key to the servers of the primary");
     reload_with(&secondary, &json!({}));
     reload_with(&primary, &listed);
-    within(LIMIT, "the listed gateway", || (register(&secondary, 2).status == 200).then_some(()));
+    wait_for_status(&secondary, 200);
+    wait_for_status(&client, 200);
 
     reload_with(&primary, &json!({}));
     primary.restart();
     wait_for_review(&primary, 0, "security.mesh_gateways lists border");
     reload_with(&primary, &json!({"security": {"mesh_gateways": []}}));
-    // Repeating a stored registration is always allowed, so each attempt has another port.
-    let mut ports = 3..;
-    within(LIMIT, "the empty list", || {
-        (register(&secondary, ports.next().unwrap()).status == 403).then_some(())
-    });
+    wait_for_status(&secondary, 403);
+    wait_for_status(&client, 403);
 }
 
 #[test]

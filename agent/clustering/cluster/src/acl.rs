@@ -31,7 +31,10 @@ use bytes::Bytes;
 use lictor_api::{
     default_policy::AclMode,
     error::{NO_SERVER_FOR_TOKEN, UNVERIFIED_TOKEN},
-    types::acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, HIDDEN_SECRET},
+    types::{
+        acl::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, HIDDEN_SECRET},
+        security::SecuritySettings,
+    },
 };
 use lictor_config::runtime::RuntimeConfig;
 use lictor_core::{
@@ -307,6 +310,15 @@ impl Acl {
         match &self.source {
             Source::Servers(servers) => servers.follow_changes().await,
             Source::State(_) => std::future::pending().await,
+        }
+    }
+
+    /// Returns the cluster's security settings, or `None` on a client agent that has not learned
+    /// them yet.
+    pub fn security_settings(&self) -> Option<Arc<SecuritySettings>> {
+        match &self.source {
+            Source::Servers(servers) => servers.security.load_full(),
+            Source::State(store) => Some(store.read(|state| state.cluster.security.clone())),
         }
     }
 

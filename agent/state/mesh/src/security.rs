@@ -16,7 +16,7 @@ use std::borrow::Cow;
 
 use lictor_api::types::{
     catalog::{NodeService, ServiceKind},
-    security::{Rule, Violation},
+    security::{Rule, SecuritySettings, Violation},
 };
 use lictor_core::{
     acl::{Access, Caller, Resource},
@@ -49,7 +49,7 @@ pub fn check_instance(
     let names = destination.into_iter().chain([instance.service.as_str()]);
     let mut violations = Vec::from_iter(names.flat_map(|it| check_certificate(state, caller, it)));
     if !is_administrator(caller) {
-        violations.extend(check_mesh_gateway(state, instance));
+        violations.extend(check_mesh_gateway(&state.cluster.security, instance));
         let stored = state.catalog.node(node).map_or("", |it| &it.address);
         let address = [&*instance.address, node_address].into_iter().find(|it| !it.is_empty());
         let placement = Placement { node, address: address.unwrap_or(stored), instance };
@@ -100,8 +100,18 @@ fn is_administrator(caller: &Caller) -> bool {
     caller.may(&Access::Mesh { write: true })
 }
 
-fn check_mesh_gateway(state: &State, instance: &NodeService) -> Option<Violation> {
-    let (settings, name) = (&state.cluster.security, instance.service.as_str());
+/// Checks a registration on a client agent, which has no catalog. The servers apply the other rules
+/// when the agent syncs the instance.
+pub fn check_instance_on_client(
+    settings: &SecuritySettings,
+    caller: &Caller,
+    instance: &NodeService,
+) -> Option<Violation> {
+    check_mesh_gateway(settings, instance).filter(|_| !is_administrator(caller))
+}
+
+fn check_mesh_gateway(settings: &SecuritySettings, instance: &NodeService) -> Option<Violation> {
+    let name = instance.service.as_str();
     (instance.kind == ServiceKind::MeshGateway && !settings.lists_mesh_gateway(name)).then(|| {
         let problem =
             format!("the mesh gateway {name:?} is not listed, so its token needs 'mesh:write'");

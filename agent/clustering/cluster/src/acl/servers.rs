@@ -14,7 +14,7 @@ mod changes;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwapOption;
-use lictor_api::{default_policy::AclMode, error::chain};
+use lictor_api::{default_policy::AclMode, error::chain, types::security::SecuritySettings};
 use lictor_config::{RuntimeConfig, runtime::DownPolicy};
 use lictor_core::{
     acl::{Caller, Principal},
@@ -49,6 +49,8 @@ pub struct Servers {
     tasks: Tasks,
     entries: Mutex<HashMap<SecretHash, Arc<TokenEntry>>>,
     cluster_mode: ClusterMode,
+    /// The servers' list of mesh gateways. `None` until a server has reported it.
+    pub(super) security: ArcSwapOption<SecuritySettings>,
     /// Notified when the cache gets a version of a token that the servers do not watch yet.
     added: Notify,
 }
@@ -97,6 +99,7 @@ impl Servers {
             tasks,
             entries: Mutex::default(),
             cluster_mode: ClusterMode::load(config.data_dir.as_deref()),
+            security: ArcSwapOption::empty(),
             added: Notify::new(),
         })
     }

@@ -1,4 +1,4 @@
-//! Tells a client agent when the ACL mode or one of its cached tokens changes.
+//! Tells a client agent when the ACL mode, the listed mesh gateways or one of its cached tokens change.
 
 use futures_util::{StreamExt as _, stream};
 use lictor_api::{
@@ -45,7 +45,9 @@ pub(super) async fn wait(
             agent.acl.watch(state, hash, topics);
             changed.extend((agent.acl.version(state, hash) != Some(*version)).then_some(position));
         }
-        (!changed.is_empty() || known_mode != Some(agent.acl.mode())).then_some(changed)
+        let is_current = known_mode == Some(agent.acl.mode())
+            && request.mesh_gateways == Some(mesh_gateways(state));
+        (!changed.is_empty() || !is_current).then_some(changed)
     });
     let changed = tokio::select! {
         changed = change => changed,
@@ -57,5 +59,13 @@ pub(super) async fn wait(
             return Err(Status::failed_precondition("this server has lost contact with the leader"));
         }
     };
-    Ok(v1::AclChangeResponse { acl_mode: agent.acl.mode().as_str().to_owned(), changed })
+    Ok(v1::AclChangeResponse {
+        acl_mode: agent.acl.mode().as_str().to_owned(),
+        changed,
+        mesh_gateways: Some(agent.store.read(mesh_gateways)),
+    })
+}
+
+fn mesh_gateways(state: &State) -> v1::MeshGatewayNames {
+    v1::MeshGatewayNames { names: state.cluster.security.mesh_gateways.iter().cloned().collect() }
 }

@@ -110,7 +110,9 @@ pub fn in_catalog(Inspection { state, is_expired, .. }: Inspection<'_>) -> Vec<V
         if machines.peek().is_none() {
             continue;
         }
-        violations.extend(machines.find_map(|it| check_mesh_gateway(state, it.service)));
+        violations.extend(
+            machines.find_map(|it| check_mesh_gateway(&state.cluster.security, it.service)),
+        );
         violations.extend(names::check_suffix(state, service));
         let mut spellings =
             BTreeSet::from_iter(names::registered_spellings(state, service)).into_iter();

@@ -1,4 +1,5 @@
-//! Follows the changes of the cluster's ACL mode and of the cached tokens, with one waiting call.
+//! Follows the changes of the cluster's ACL mode, of its listed mesh gateways and of the cached
+//! tokens, with one waiting call.
 //!
 //! An outage extends every cached token, whatever its age. The cache must therefore learn of a
 //! deletion while the servers run, even if nobody uses the token then.
@@ -19,6 +20,7 @@ use lictor_api::{
         ACL_CHANGE_WAIT, PROTOCOL_VERSION,
         v1::{self, forward_client::ForwardClient},
     },
+    types::security::SecuritySettings,
 };
 use lictor_core::state::acl::SecretHash;
 use lictor_runtime::{Backoff, files::write_atomically};
@@ -131,6 +133,9 @@ impl Servers {
             protocol_version: PROTOCOL_VERSION,
             acl_mode: self.cluster_mode.get().as_str().to_owned(),
             tokens: tokens.collect(),
+            mesh_gateways: self.security.load_full().map(|known| v1::MeshGatewayNames {
+                names: known.mesh_gateways.iter().cloned().collect(),
+            }),
         };
         let datacenter = self.forwarder.datacenter();
         let connected = self.forwarder.connect(datacenter).await;
@@ -161,6 +166,10 @@ impl Servers {
         cached: &[(SecretHash, u64, Arc<TokenEntry>)],
     ) {
         let mode = AclMode::from_name(&change.acl_mode).unwrap_or(AclMode::Deny);
+        self.security.store(change.mesh_gateways.map(|listed| {
+            let mesh_gateways = listed.names.into_iter().collect();
+            Arc::new(SecuritySettings { mesh_gateways, ..SecuritySettings::default() })
+        }));
         let before = self.mode();
         if mode != self.cluster_mode.get() {
             self.cluster_mode.set(mode).await;

@@ -16,7 +16,8 @@ use lictor_api::{
 };
 use lictor_core::acl::Access;
 use lictor_local::{LocalState, RegistrationError, Source, tickets::Ticket};
-use lictor_mesh::security::check_instance;
+use lictor_mesh::security::{check_instance, check_instance_on_client};
+use lictor_node::violations::refuse;
 use lictor_telemetry::audit::{self, Action, Event, Object};
 use tokio::time::{Instant, timeout_at};
 
@@ -119,7 +120,7 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
     // explicitly false.
     let replace = request.param("replace-existing-checks");
     let replace = replace.is_some_and(|value| parse_bool(value) != Some(false));
-    let node = cx.agent.local.node();
+    let (node, registered) = (cx.agent.local.node(), cx.agent.local.snapshot());
     let (state, agent) = (cx.agent.store.snapshot(), cx.agent.clone());
     let admit = move |service: Option<&NodeService>| {
         let Some(service) = service else {
@@ -135,10 +136,14 @@ pub(crate) async fn register(cx: Context, request: Request) -> Result<Response, 
             caller.authorize(&access(replaced, true))?;
         }
         destination(service).map_or(Ok(()), |access| caller.authorize(&access))?;
-        if agent.server().is_none() {
-            return Ok(());
+        if agent.server().is_some() {
+            return refuse(check_instance(&state, &caller, &node.name, "", service));
         }
-        lictor_node::violations::refuse(check_instance(&state, &caller, &node.name, "", service))
+        // As on a server, an unchanged registration may be repeated.
+        let old = registered.service(&service.id);
+        let is_new = old.is_none_or(|old| !old.service.same_registration(service));
+        let settings = agent.acl.security_settings().filter(|_| is_new);
+        refuse(settings.and_then(|settings| check_instance_on_client(&settings, &caller, service)))
     };
     let register = move |local: &LocalState| {
         local.register_service_if(definition, Source::Http, replace, admit)
