@@ -58,7 +58,10 @@ fn check_revocations(dc1: &Member, is_envoy: bool) {
         );
         for (proxy, mut connection) in proxies.iter().zip(open) {
             wait_until(command, || client.connect(proxy).is_none());
-            wait_until("the end of an open connection", || !is_served(&mut connection));
+            // After a deletion, an Envoy drains only once it has reported the connection.
+            within(3 * LIMIT, "the end of an open connection", || {
+                (!is_served(&mut connection)).then_some(())
+            });
             other.wait_for_connection(proxy);
         }
         if !command.contains("ACCESSOR") {

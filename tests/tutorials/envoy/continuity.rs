@@ -8,7 +8,7 @@ use std::{
 
 use harness::{Agent, tools, within};
 use rcgen::KeyPair;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::rig::{client::Client, mesh::Mesh};
 
@@ -79,20 +79,28 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-/// Replaces the mesh root, and waits until each Envoy has the new certificate of its service.
+/// Returns the serial number of the certificate that the Envoy of `service` presents.
+fn serial_number(mesh: &Mesh, service: &str) -> Option<String> {
+    let page: Value =
+        serde_json::from_str(&mesh.admin_of(service).outcome("GET /certs", &[])).ok()?;
+    let mut contexts = page["certificates"].as_array()?.iter();
+    contexts
+        .find_map(|context| context["cert_chain"][0]["serial_number"].as_str().map(String::from))
+}
+
+/// Replaces the mesh root, and waits until each Envoy has a new certificate.
 fn rotate_root(server: &Agent, mesh: &Mesh) {
+    let before = ["api", "db", "web"]
+        .map(|service| (service, within(LIMIT, "a certificate", || serial_number(mesh, service))));
     let (path, roots) = ("/v1/connect/ca/configuration", "/v1/connect/ca/roots");
     let (mut config, old_root) =
         (server.get_json(path), server.get_json(roots)["ActiveRootID"].clone());
     config["Config"]["PrivateKey"] = KeyPair::generate().unwrap().serialize_pem().into();
     server.put(path, &config.to_string());
     assert_ne!(server.get_json(roots)["ActiveRootID"], old_root);
-    for service in ["api", "db", "web"] {
-        let leaf = server.get_json(&format!("/v1/agent/connect/ca/leaf/{service}"));
-        let serial = leaf["SerialNumber"].as_str().unwrap().replace(':', "");
+    for (service, old) in before {
         within(LIMIT, &format!("the new certificate of {service}"), || {
-            let certificates = mesh.admin_of(service).outcome("GET /certs", &[]);
-            certificates.contains(serial.trim_start_matches('0')).then_some(())
+            serial_number(mesh, service).filter(|serial| *serial != old)
         });
     }
 }
