@@ -15,10 +15,10 @@ check_arguments() { # BENCHMARK...
     refuse "SECONDS_EACH is '$SECONDS_EACH'; use a positive number"
   for name in "$@"; do
     declare -F "bench_${name//-/_}" > /dev/null || refuse "'$name' is not a benchmark; use: $(benchmark_names)"
-    [[ ! $name =~ ^(builds|trios)$ || -n ${BEFORE:-} ]] ||
+    [[ ! $name =~ ^(builds|rules|trios)$ || -n ${BEFORE:-} ]] ||
       refuse "'$name' compares two builds; set BEFORE to the directory of the other one"
     # wrk and iperf3 accept only whole seconds.
-    [[ ! $name =~ ^(acl|audit|builds|cluster|consul|kv|scale|sidecar|trios)$ || $SECONDS_EACH != *.* ]] ||
+    [[ ! $name =~ ^(acl|audit|builds|cluster|consul|kv|rules|scale|sidecar|trios)$ || $SECONDS_EACH != *.* ]] ||
       refuse "SECONDS_EACH is '$SECONDS_EACH'; '$name' needs whole seconds"
   done
 }

@@ -1,10 +1,10 @@
 #!/bin/bash
 # Figures beside other servers: one go, runs alternated, medians and ratios printed. Loopback only.
 #
-# usage: tests/bench/run.sh [dns|kv|memory|sidecar|http|cost|gateway|mesh-gateway|cluster|pool|acl|login|consul|register|restore|scale|recovery|views|template|surface|traffic|mesh|xds|replication|datacenters|peering|health|churn|revocation|audit|builds|trios]...
+# usage: tests/bench/run.sh [dns|kv|memory|sidecar|http|cost|gateway|mesh-gateway|cluster|pool|acl|login|consul|register|restore|scale|recovery|views|template|surface|traffic|mesh|xds|replication|datacenters|peering|health|churn|revocation|audit|builds|rules|trios]...
 #        ROUNDS=5 SECONDS_EACH=5 BIN=directory of built binaries (or LICTOR_BIN_DIR)
 #        LOAD_BIN=directory of pump, mesh-load and traffic-load, if BIN lacks them
-#        BEFORE=directory of other binaries tests/bench/run.sh builds trios sidecar register http mesh      two builds of lictor side by side
+#        BEFORE=directory of other binaries tests/bench/run.sh builds rules trios sidecar register http mesh      two builds of lictor side by side
 #        MODES="cps rr" tests/bench/run.sh sidecar      some of its figures, of those in bench-sidecar.sh and bench-pump.sh; all of them
 #        take about 2.5 minutes with ROUNDS=3 SECONDS_EACH=2
 #        MODES="http1 grpc" tests/bench/run.sh http      HTTP beside Envoy, HAProxy and nginx, 3 rounds by default; bench-http.sh lists the settings
