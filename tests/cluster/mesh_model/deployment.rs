@@ -191,10 +191,7 @@ impl Deployment {
     }
 
     pub(super) fn run_snapshot_command(&self, server: Node, verb: &str) {
-        // `SetDefaultPolicy` may have weakened the servers since the snapshot was saved.
-        let flags = if verb == "restore" { "-accept-weaker-security" } else { "" };
-        let command =
-            format!("consul snapshot {verb} {flags} -token {MANAGEMENT_TOKEN} saved.snap");
+        let command = format!("consul snapshot {verb} -token {MANAGEMENT_TOKEN} saved.snap");
         wait_for(&command, || {
             let output = self.machine(server).sh(&command);
             output.status.success().then_some(()).ok_or_else(|| format!("{output:?}"))

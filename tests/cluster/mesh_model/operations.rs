@@ -305,7 +305,14 @@ impl Operation {
             }
             RestartWithoutServers(part) => mesh.restart_without_servers(part),
             UpgradeAgent(node) => mesh.upgrade_agent(node),
-            RestoreSecondary => mesh.run_snapshot_command(Node::Server(Dc::Dc2, 1), "restore"),
+            RestoreSecondary => {
+                // The snapshot is from the start, when the servers denied by default.
+                let verb = match before.default_policy {
+                    DefaultPolicy::Deny => "restore",
+                    _ => "restore -accept-weaker-security",
+                };
+                mesh.run_snapshot_command(Node::Server(Dc::Dc2, 1), verb);
+            }
             _ => mesh.write_entries(after),
         }
         pod::follow_health(mesh, before, after);

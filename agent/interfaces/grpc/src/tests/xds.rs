@@ -94,12 +94,13 @@ async fn stream_gets_only_the_key_of_a_service_that_its_token_may_write() {
     let resources = stream.next().await.unwrap();
     let authority = agent.running.agent().authority().unwrap();
     let token = agent.running.agent().store.snapshot().acl.token("accessor-of-web-token");
+    let node = agent.running.agent().config.load().node_name.clone();
+    let proxy = format!("{:?}", (Some(node.as_str()), Some("web-sidecar-proxy")));
     let leaf = authority
-        .service_leaf_certificate("web", token.as_deref(), 0, Duration::ZERO)
+        .proxy_leaf_certificate("web", token.as_deref(), &proxy, 0, Duration::ZERO)
         .await
         .unwrap();
-    assert!(matches!(&resources[..], [only] if only.contains("PRIVATE KEY")));
-    assert!(!resources[0].contains(&leaf.private_key_pem), "Envoy shares the service's key");
+    assert!(matches!(&resources[..], [only] if only.contains(&leaf.private_key_pem)));
     agent.store_service_token("web-token", "db", true).await;
     assert_eq!(stream.next().await.unwrap_err().code(), Code::PermissionDenied);
     drop(stream);

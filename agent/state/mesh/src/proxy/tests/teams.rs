@@ -265,6 +265,22 @@ fn links_need_no_write_permission_and_guard_the_wildcard() {
     }
 }
 
+#[test]
+fn link_grants_no_certificate_of_a_service_that_the_gateway_cannot_read() {
+    let mut state = mesh(AclMode::Deny);
+    let links = json!({"Services": [{"Name": "shown"}, {"Name": "hidden"}]});
+    apply(&mut state, upsert("terminating-gateway", "edge", links));
+    let readable = r#"service "shown" { policy = "read" } service "other" { policy = "read" }"#;
+    let granted = |rules: &str| {
+        let caller = caller_with_rules(rules);
+        ["shown", "hidden", "other"]
+            .map(|name| crate::security::links::grants_server_certificate(&state, &caller, name))
+    };
+    let gateway = format!(r#"{readable} service "edge" {{ policy = "write" }}"#);
+    assert_eq!(granted(&gateway), [true, false, false]);
+    assert_eq!(granted(readable), [false; 3]);
+}
+
 fn is_reported(state: &State, rule: &str) -> bool {
     stored::in_traffic(inspect(state, None)).iter().any(|it| it.rule == rule)
 }
