@@ -16,6 +16,7 @@ mod rebuild;
 mod revocation;
 mod security_rules;
 mod sidecars;
+mod token_files;
 mod tokens;
 mod upstreams;
 mod workload;

@@ -5,6 +5,7 @@ pub(super) mod gateway;
 pub(super) mod limits;
 mod lookup;
 mod process;
+pub(super) mod registered_token;
 mod registration;
 mod restart;
 
@@ -32,6 +33,7 @@ use self::{
     agent_access::{credential, grpc_address},
     gateway::{GatewayFlags, GatewayKind, Selection, first_set_flag},
     limits::LimitFlags,
+    registered_token::RegisteredToken,
     registration::{REQUEST_TIMEOUT, Registration},
     restart::{RestartFlags, saved_lookups},
 };
@@ -156,13 +158,14 @@ Examples:
             output::print_line("==> -pprof-addr has no effect: this proxy has no profiler");
         }
         let client = self.api.client()?;
+        let token = RegisteredToken::new(self.api.config()?.token);
         let prepared = self.prepare(&client).await;
         let (config, registration) = prepared.context("==> Error preparing configuration")?;
         output::print_line("\n==> Log data will now stream in as it occurs:\n");
         let _log = log::start(&Log { level, json: self.log_json, ..Log::default() })?;
         lictor_server::ca::install_crypto_provider();
         lictor_sidecar::limit_memory(self.limits.memory_bytes());
-        process::run(config, registration, &client.with_timeout(REQUEST_TIMEOUT)).await
+        process::run(config, registration, token, &client.with_timeout(REQUEST_TIMEOUT)).await
     }
 }
 

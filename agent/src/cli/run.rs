@@ -30,6 +30,7 @@ use super::connect_proxy::{
     agent_access::{credential, grpc_address},
     limits::LimitFlags,
     non_empty_flag, parse_upstreams,
+    registered_token::RegisteredToken,
 };
 
 /// Longer than an agent waits for a leader.
@@ -137,7 +138,8 @@ Examples:
             start_timeout: self.start_timeout.0,
             shutdown_delay: self.shutdown_delay.unwrap_or(GoDuration::from_secs(2)).0,
         };
-        let result = Box::pin(lifecycle::run(config, instance, program, timing)).await;
+        let token = RegisteredToken::new(self.api.config()?.token);
+        let result = Box::pin(lifecycle::run(config, instance, token, program, timing)).await;
         result.map_err(|error| with_token_hint(error, &self.name))
     }
 }

@@ -8,7 +8,7 @@ use lictor_cli::child::ShutdownSignals;
 use lictor_sidecar::{Sidecar, config::Config, handover::Handover};
 use tokio_util::sync::CancellationToken;
 
-use super::registration::Registration;
+use super::{registered_token::RegisteredToken, registration::Registration};
 
 /// Runs the sidecar until a shutdown signal, then drains its connections.
 ///
@@ -17,6 +17,7 @@ use super::registration::Registration;
 pub(super) async fn run(
     config: Config,
     registration: Option<Registration>,
+    token: RegisteredToken,
     client: &Client,
 ) -> anyhow::Result<ExitCode> {
     lictor_sidecar::raise_file_limit();
@@ -37,7 +38,7 @@ pub(super) async fn run(
     let replaced = handle.replaced();
     let registered = async {
         if let Some(registration) = &registration {
-            replaced.run_until_cancelled(registration.maintain(client)).await;
+            replaced.run_until_cancelled(registration.maintain(client, token)).await;
         }
         pending::<!>().await
     };

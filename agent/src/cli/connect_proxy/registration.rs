@@ -9,6 +9,8 @@ use lictor_api::client::{Client, ClientError, escape};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::registered_token::RegisteredToken;
+
 /// Interval between heartbeats, a third of the check's TTL.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of each request to the agent. Short enough that another heartbeat fits in the TTL after
@@ -65,13 +67,15 @@ impl Registration {
         client.put(&path, &[], Bytes::new()).await.is_ok()
     }
 
-    /// Registers the proxy and sends heartbeats. Registers it again whenever a heartbeat fails.
-    pub(super) async fn maintain(&self, client: &Client) -> ! {
+    /// Registers the proxy and sends heartbeats. Registers it again whenever a heartbeat fails or
+    /// the token changes.
+    pub(super) async fn maintain(&self, client: &Client, mut token: RegisteredToken) -> ! {
         let (id, mut is_registered) = (&self.id, self.is_registered);
         loop {
-            // The heartbeat's error is dropped, because the registration below logs any lasting
-            // failure.
-            is_registered = is_registered && self.heartbeat(client).await;
+            // These errors are dropped, because the registration below logs any lasting failure.
+            is_registered = is_registered
+                && token.renew(|| self.register(client)).await.is_ok()
+                && self.heartbeat(client).await;
             if !is_registered {
                 match self.register(client).await {
                     Ok(()) => {

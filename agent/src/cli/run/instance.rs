@@ -32,6 +32,8 @@ use lictor_sidecar::Handle;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use crate::cli::connect_proxy::registered_token::RegisteredToken;
+
 const TTL: GoDuration = GoDuration::from_secs(30);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// How soon a change of the sidecar's state is reported, and a failed request is repeated.
@@ -89,23 +91,28 @@ impl Instance {
         self.client.put_json("/v1/agent/service/register", &query, &self.definition).await.map(drop)
     }
 
-    /// Reports the sidecar's state, and registers again if the agent has lost the instance.
-    pub(super) async fn maintain(&self, sidecar: &Handle) -> ! {
+    /// Reports the sidecar's state, and registers again if the agent has lost the instance or the
+    /// token has changed.
+    pub(super) async fn maintain(&self, sidecar: &Handle, token: &mut RegisteredToken) -> ! {
         let (mut reported, mut is_failing) = (None, false);
         loop {
             let state = sidecar.check();
             let is_due = reported.as_ref().is_none_or(|(last, at): &(_, Instant)| {
                 *last != state || at.elapsed() >= HEARTBEAT_INTERVAL
             });
-            if is_due {
-                match self.report_or_register(&state).await {
-                    Ok(()) => (reported, is_failing) = (Some((state, Instant::now())), false),
-                    Err(error) if !std::mem::replace(&mut is_failing, true) => {
-                        tracing::warn!(target: "connect", %error, "failed to report to the agent, retrying");
-                    }
-                    Err(_) => {}
+            let mut result = token.renew(|| self.register()).await;
+            if is_due && result.is_ok() {
+                result = self.report_or_register(&state).await;
+                if result.is_ok() {
+                    reported = Some((state, Instant::now()));
                 }
             }
+            if let Err(error) = &result
+                && !is_failing
+            {
+                tracing::warn!(target: "connect", %error, "failed to report to the agent, retrying");
+            }
+            is_failing = result.is_err();
             sleep(POLL_INTERVAL).await;
         }
     }

@@ -17,6 +17,7 @@ use super::{
     instance::Instance,
     program::{Program, Running, Signals},
 };
+use crate::cli::connect_proxy::registered_token::RegisteredToken;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const NOT_READY_HINT: &str = "Run 'lictor doctor' to check that the agent reaches a server. If the \
@@ -38,6 +39,7 @@ struct Session<'a> {
 pub(super) async fn run(
     config: Config,
     instance: Option<Instance>,
+    mut token: RegisteredToken,
     program: Program,
     timing: Timing,
 ) -> anyhow::Result<ExitCode> {
@@ -51,7 +53,7 @@ pub(super) async fn run(
     let (shutdown, mut running) = (CancellationToken::new(), None);
     let mut sidecar = sidecar.run(shutdown.clone());
     let result = tokio::select! {
-        result = session.run(program, &mut running) => {
+        result = session.run(program, &mut token, &mut running) => {
             shutdown.cancel();
             tokio::select! {
                 _ = &mut sidecar => {}
@@ -101,6 +103,7 @@ impl Session<'_> {
     async fn run(
         &mut self,
         program: Program,
+        token: &mut RegisteredToken,
         running: &mut Option<Running>,
     ) -> anyhow::Result<ExitCode> {
         tokio::select! {
@@ -119,7 +122,7 @@ impl Session<'_> {
         let (instance, sidecar) = (self.instance, self.sidecar.clone());
         let registered = async {
             match instance {
-                Some(instance) => instance.maintain(&sidecar).await,
+                Some(instance) => instance.maintain(&sidecar, token).await,
                 None => pending::<!>().await,
             }
         };
