@@ -103,7 +103,7 @@ pub(crate) enum Error {
     TimedOut(Duration),
     #[error("the DNS lookup got no response within {0:?}; check the name servers")]
     LookupTimedOut(Duration),
-    #[error("connection denied by intention")]
+    #[error("connection denied by an intention, or because this proxy's certificate is revoked")]
     Denied,
     #[error("the destination's application is not accepting connections")]
     NoApplication,

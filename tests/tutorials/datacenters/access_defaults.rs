@@ -100,5 +100,7 @@ fn restore_into_weaker_servers_needs_the_flag() {
         assert_eq!(target.status("/v1/kv/password"), 404);
         target.must_run(&format!("snapshot restore -accept-weaker-security {}", file.display()));
         assert_eq!(target.status("/v1/kv/password"), 200);
+        let is_open = text(&target.run("doctor -security")).contains("ACLs do not deny by default");
+        assert_eq!(is_open, setting.starts_with("acl."), "{setting}");
     }
 }

@@ -66,8 +66,15 @@ pub async fn fetch_problems(client: &Client, service: &str) -> Evidence<ProblemL
     fetch_evidence(client, PROBLEMS_PATH, &[("service", service)]).await
 }
 
+/// Returns whether a security rule causes the problem. Its text then includes the rule's fix.
+pub fn cites_security_rule(problem: &ConnectionFailure) -> bool {
+    problem.error.contains("(security rule ")
+}
+
 pub fn problem_advice(problem: &ConnectionFailure) -> &'static str {
-    if problem.result == CONFIG_REJECTED {
+    if cites_security_rule(problem) {
+        "apply the rule's fix, or one of the exceptions in docs/operations/teams.md"
+    } else if problem.result == CONFIG_REJECTED {
         "correct the cause in the proxy's registration, in the config entries or on its machine; \
          see Envoy's log and docs/vms/envoy.md"
     } else {

@@ -535,8 +535,8 @@ fn rejected_registration_finding(own: &AgentSelf) -> Option<Finding> {
             "deregister unused services, or raise that quota on the servers; the agent's log names the rejected ones"
         }
         false => {
-            "use a token with write permission: lictor acl set-agent-token agent TOKEN for the \
-             node, or the token field of a service definition"
+            "the agent's log names the rejected ones. Register each service again with a token \
+             that may write it; for the node, run lictor acl set-agent-token agent TOKEN"
         }
     };
     Some(Finding::new(Verdict::Broken, "registration", text, mend))

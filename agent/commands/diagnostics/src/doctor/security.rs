@@ -43,6 +43,7 @@ pub(super) async fn review(client: &Client) -> DiagnosisReport {
         {
             Ok(Some(Visible { value: report, is_filtered })) => {
                 let mut findings = exceptions(&report);
+                findings.extend(Box::pin(default_allow_finding(client)).await);
                 findings.extend(list(&report, usize::MAX));
                 findings.extend(report.unanswered_servers.iter().map(|name| {
                     unknown(
@@ -72,6 +73,17 @@ pub(super) async fn review(client: &Client) -> DiagnosisReport {
         }
         Verdict::Unknown => format!("The list is incomplete: {text}"),
         Verdict::Broken => format!("Broken: {text}"),
+    })
+}
+
+/// Warns unless ACLs deny by default. Each response has the policy in a header, also a refusal.
+async fn default_allow_finding(client: &Client) -> Option<Finding> {
+    let response = client.get("/v1/status/leader", &[]).await.ok()?;
+    (response.headers.get("x-consul-default-acl-policy")? == "allow").then(|| {
+        let text = "ACLs do not deny by default, so every caller is an administrator, and some \
+                    security rules do not apply";
+        let fix = "enable ACLs with the default policy deny; see docs/operations/security.md";
+        Finding::new(Verdict::Warning, SUBJECT, text, fix)
     })
 }
 

@@ -1,10 +1,13 @@
 //! The Envoy proxies of one service, and their configuration problems.
 
-use lictor_api::{mesh::CONFIG_REJECTED, types::health::CheckServiceNode};
+use lictor_api::{
+    mesh::CONFIG_REJECTED,
+    types::{health::CheckServiceNode, security::Rule},
+};
 
 use crate::diagnosis::{
     FetchError,
-    envoy::ProxyProblems,
+    envoy::{ProxyProblems, cites_security_rule},
     reports::{ConnectionFailure, MAX_REPORTS_PER_SERVICE, ProxyReport},
 };
 
@@ -45,8 +48,12 @@ impl Envoys {
         row: &CheckServiceNode,
     ) -> Option<(&ProxyProblems, &ConnectionFailure)> {
         let proxy = self.problems_of(row.node.name.as_str(), row.service.id.as_str())?;
-        let mut problems = proxy.failures.iter();
-        let rejection = problems.find(|it| it.is_inbound() && it.result == CONFIG_REJECTED)?;
+        // An Envoy whose key is withheld opens no listener.
+        let rejection = proxy.failures.iter().find(|problem| {
+            problem.is_inbound() && problem.result == CONFIG_REJECTED
+                || cites_security_rule(problem)
+                    && problem.error.contains(Rule::PlaintextKeys.name())
+        })?;
         proxy.is_connected().then_some((proxy, rejection))
     }
 

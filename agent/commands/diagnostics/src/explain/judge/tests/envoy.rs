@@ -94,6 +94,20 @@ fn source_without_a_public_listener_is_not_reported_as_stopped() {
 }
 
 #[test]
+fn envoy_without_a_key_is_not_reported_as_stopped() {
+    let mut facts = healthy_facts();
+    close_port(&mut facts);
+    facts.source.envoys = rejecting_envoy("outbound", "");
+    let rule = lictor_api::types::security::Rule::PlaintextKeys;
+    facts.source.envoys.problems[0].failures[0].error = rule.cite("no TLS");
+    let finding = find(&facts, "caller").unwrap();
+    assert!(
+        finding.text.contains(rule.name()) && finding.mend.contains("exceptions"),
+        "{finding:?}"
+    );
+}
+
+#[test]
 fn envoy_without_tls_1_3_is_still_a_sidecar() {
     let mut facts = healthy_facts();
     facts.destination.envoys = healthy_envoy();
