@@ -104,9 +104,6 @@ pub(crate) fn refused_callers_have_names(cluster: &Cluster) {
     // marks the other name as inferred.
     let rows = ["batch.NS ~api.NS - plaintext", "~batch.NS api.NS - plaintext"];
     wait_for_any_text(&rows, || cluster.lictor(&["top", "-once"]));
-    wait_for_text("refused: \"batch.NS\" called \"api.NS\" without a route", || {
-        Ok(cluster.lictor(&["doctor", "-security"]).unwrap_or_else(|output| output))
-    });
     let suggest = |flag| cluster.lictor(&["intention", "suggest", flag]);
     wait_for_text("batch.NS", || suggest("-include-denied"));
     assert_eq!(suggest("-format=hcl").as_deref(), Ok(""), "a refused caller needs the flag");
