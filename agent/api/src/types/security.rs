@@ -91,7 +91,7 @@ rules! {
     LoopbackPorts = "loopback-ports",
         "declare the port as a containerPort, or in the annotation connect-service-port";
     MeshGateways = "mesh-gateways",
-        "add the name to security.mesh_gateways on the servers, or give its token 'mesh:write'";
+        "add the name to security.mesh_gateways on the servers of the primary datacenter, or give its token 'mesh:write'";
     NameSpelling = "name-spelling",
         "use another name, or a token that may write both spellings";
     OptionalAuthorization = "optional-authorization",

@@ -90,7 +90,7 @@ pub enum SnapshotError {
          with {0}. Set that on these servers and restart them, or accept the risk with the flag \
          -{ACCEPT_WEAKER_SECURITY} or the query parameter ?{ACCEPT_WEAKER_SECURITY}"
     )]
-    WeakerDefaults(&'static str),
+    WeakerDefaults(String),
 }
 
 /// How a restore treats a snapshot with restrictions that lictor would not enforce.
@@ -102,16 +102,18 @@ pub enum WeakerSecurity {
 }
 
 /// Returns the settings of the cluster that saved `state`, if they were stricter than `current`.
-fn lost_defaults(state: &State, current: ServerDefaults) -> Option<&'static str> {
+fn lost_defaults(state: &State, current: ServerDefaults) -> Option<String> {
     let recorded = state.cluster.access_defaults.servers;
     // Consul and 0.5.0 record no defaults, but only a cluster with ACLs has tokens of its own.
     let has_tokens = recorded.is_none() && state.acl.tokens().len() > 1;
     let acls = state.cluster.acl_mode().max(AclMode::new(has_tokens, true));
-    if acls > current.acls {
-        return Some(acls.settings());
-    }
-    (recorded.is_some_and(|saved| saved.denies_calls) && !current.denies_calls)
-        .then_some("default_intention_policy = \"deny\"")
+    let loses_deny = recorded.is_some_and(|saved| saved.denies_calls) && !current.denies_calls;
+    let lost = [
+        (acls > current.acls).then(|| acls.settings()),
+        loses_deny.then_some("default_intention_policy = \"deny\""),
+    ];
+    let lost = Vec::from_iter(lost.into_iter().flatten());
+    (!lost.is_empty()).then(|| lost.join(", and "))
 }
 
 /// The source of the encoded state that a restore replicates.

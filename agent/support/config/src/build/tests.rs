@@ -176,7 +176,10 @@ fn errors_name_the_key_and_value() {
         (r#"{"snapshot":{"path":"/x","retain":0}}"#, "snapshot.retain is 0"),
         (r#"{"primary_datacenter":"a b"}"#, "primary_datacenter \"a b\""),
         (r#"{"tls":{"https":{"cert_file":"/x"}}}"#, "tls.https has cert_file but no key_file"),
-        (r#"{"tls":{"defaults":{"tls_min_version":"SSLv3"}}}"#, "tls_min_version \"SSLv3\""),
+        (
+            r#"{"tls":{"defaults":{"tls_min_version":"SSLv3"}}}"#,
+            "defaults.tls_min_version \"SSLv3\"",
+        ),
         (r#"{"auto_encrypt":{"tls":true}}"#, "auto_encrypt.tls can only be used on a client"),
         (r#"{"auto_encrypt":{"allow_tls":true,"dns_san":["server.dc1.consul"]}}"#, "dns_san"),
         (r#"{"auto_encrypt":{"dns_suffixes":["*.test"]}}"#, "is not a domain"),

@@ -23,6 +23,9 @@ pub(super) fn build(
     auto_encrypt: &AutoEncrypt,
 ) -> Result<Tls, ConfigError> {
     let (tls, defaults) = (&source.tls, &source.tls.defaults);
+    // A protocol would otherwise report an inherited value under its own key.
+    min_version("tls_min_version", source.tls_min_version.as_deref())?;
+    min_version("tls.defaults.tls_min_version", defaults.tls_min_version.as_deref())?;
     let legacy = TlsFiles {
         cert_file: source.cert_file.clone(),
         key_file: source.key_file.clone(),
@@ -116,8 +119,9 @@ pub(super) fn with_warnings(mut config: RuntimeConfig, source: &TlsSource) -> Ru
         .collect();
     if !unsupported.is_empty() {
         warnings.push(format!(
-            "tls_cipher_suites lists {unsupported:?}, which lictor never offers; list only ECDHE \
-             suites with AES-GCM or ChaCha20"
+            "tls_cipher_suites lists {unsupported:?}, which lictor never offers; TLS 1.2 works only \
+             with a listed ECDHE suite with AES-GCM or ChaCha20, such as \
+             TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
         ));
     }
     let is_inherited = tls.grpc.verify_incoming && source.grpc.verify_incoming.is_none();
@@ -158,7 +162,7 @@ fn protocol(name: &str, choices: &[&TlsFiles]) -> Result<TlsProtocol, ConfigErro
         ca_path: first_path(choices, |files| files.ca_path.as_ref()),
         verify_incoming: first(choices, |files| files.verify_incoming).unwrap_or(false),
         verify_outgoing: first(choices, |files| files.verify_outgoing).unwrap_or(false),
-        min_version: min_version(name, version.as_deref())?,
+        min_version: min_version(&format!("tls.{name}.tls_min_version"), version.as_deref())?,
         cipher_suites: first_suites(choices)
             .map(|list| list.split(',').map(|suite| suite.trim().to_ascii_uppercase()).collect())
             .unwrap_or_default(),
@@ -175,12 +179,12 @@ fn missing(name: &str, given: &str, missing: &str) -> ConfigError {
 }
 
 /// Parses `tls_min_version`, including the legacy values `tls12` and `tls13`.
-fn min_version(name: &str, given: Option<&str>) -> Result<MinVersion, ConfigError> {
+fn min_version(key: &str, given: Option<&str>) -> Result<MinVersion, ConfigError> {
     match given {
-        None | Some("TLS_AUTO" | "TLSv1_2" | "tls12") => Ok(MinVersion::Tls12),
+        None | Some("" | "TLS_AUTO" | "TLSv1_2" | "tls12") => Ok(MinVersion::Tls12),
         Some("TLSv1_3" | "tls13") => Ok(MinVersion::Tls13),
         Some(other) => Err(ConfigError::invalid(
-            &format!("tls.{name}.tls_min_version"),
+            key,
             format!("{other:?} is neither \"TLSv1_2\" nor \"TLSv1_3\"; older versions are unsafe"),
         )),
     }

@@ -384,7 +384,7 @@ fn top_level_hint(key: &str) -> &'static str {
         "policy" => "it belongs inside a block, such as key \"NAME\" { policy = \"read\" }",
         _ => {
             "expected one of acl, agent, event, key, keyring, mesh, node, operator, peering, \
-             query, service and session"
+             query, service and session, or a _prefix form such as key_prefix"
         }
     }
 }
