@@ -23,17 +23,19 @@ fn secondary_with_weaker_settings_follows_the_primarys_deny() {
     for (datacenter, is_enabled) in [("dc2", true), ("dc3", false)] {
         let config = json!({"acl": {"enabled": is_enabled, "tokens": tokens}});
         let mut secondary = primary.secondary(datacenter, &config);
-        for _ in 0..2 {
-            let leaf = "GET /v1/agent/connect/ca/leaf/web";
-            assert_response(
-                &secondary.send_as("", leaf, &Value::Null),
-                403,
-                &["Permission denied"],
-            );
+        let leaf = "GET /v1/agent/connect/ca/leaf/web";
+        let assert_denies = |secondary: &Member| {
+            let anonymous = secondary.send_as("", leaf, &Value::Null);
+            assert_response(&anonymous, 403, &["Permission denied"]);
             assert_response(&secondary.send(leaf, &Value::Null), 200, &["CertPEM"]);
             assert!(!secondary.allows("db"));
-            secondary.restart();
-        }
+        };
+        assert_denies(&secondary);
+        secondary.restart();
+        assert_eq!(secondary.send_as("", leaf, &Value::Null).status, 403);
+        // Only the primary can resolve the management token.
+        secondary.wait_for_route_to("dc1");
+        assert_denies(&secondary);
         let findings = text(&secondary.run("doctor -security"));
         assert!(findings.contains("stricter ACL settings override"), "{findings}");
     }
