@@ -1,4 +1,4 @@
-//! Leader task that creates a new cluster's initial ACL tokens and deletes expired tokens.
+//! Tasks that create a new cluster's initial ACL tokens and delete expired tokens.
 //!
 //! The initial tokens are the anonymous token and the tokens from the configuration. The management
 //! token is created last and marks the cluster as bootstrapped. A leader change midway therefore
@@ -15,9 +15,12 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use lictor_api::types::{
-    acl::{ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT_ID, Link, Token},
-    revocation::Cause,
+use lictor_api::{
+    query::Consistency,
+    types::{
+        acl::{ANONYMOUS_ACCESSOR, GLOBAL_MANAGEMENT_ID, Link, Token},
+        revocation::Cause,
+    },
 };
 use lictor_config::runtime::Acl;
 use lictor_core::{
@@ -38,6 +41,8 @@ use super::{Server, ServerError};
 const TOKEN_EXPIRY_SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay before the leader retries a failed proposal to create or delete ACL tokens.
 const PROPOSAL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Time that a follower gives the leader to create the leader's own initial tokens.
+const LEADER_HEAD_START: Duration = Duration::from_secs(1);
 /// Maximum number of tokens deleted per proposal.
 const MAX_DELETIONS_PER_COMMAND: usize = 512;
 
@@ -63,6 +68,33 @@ pub async fn maintain_acl_tokens(
     }
 }
 
+/// Creates this server's initial tokens in a new cluster whose leader has no management token to
+/// create. Returns once the cluster is bootstrapped.
+///
+/// `cluster create` configures the token on the first server only. After all servers have lost
+/// their data, the token must work whichever server wins the election.
+pub async fn bootstrap_acls_as_follower(server: &Server, initial: &InitialTokens) {
+    let current = || server.store().snapshot();
+    let is_new = |state: &State| state.acl.bootstrap_index() == 0;
+    while initial.management.is_some() && is_new(&current()) {
+        // The leader's task stores the anonymous token first.
+        let anonymous =
+            current().acl.token(ANONYMOUS_ACCESSOR).map(|stored| stored.token.create_index);
+        sleep(LEADER_HEAD_START).await;
+        if anonymous.unwrap_or_default() == 0 {
+            continue;
+        }
+        // Without the barrier, a server that replays an old log would recreate deleted tokens.
+        while !server.is_leader() && server.barrier(Consistency::Consistent).await.is_ok() {
+            let state = current();
+            let Some(command) = initial.next_command(&state).filter(|_| is_new(&state)) else {
+                return;
+            };
+            log_failure_and_back_off(server.propose(Command::Acl(command)).await).await;
+        }
+    }
+}
+
 impl InitialTokens {
     /// Converts the tokens in the configuration to their stored form. Every call generates new
     /// accessor IDs. To find out whether such a token is already stored, look it up by its secret.
@@ -85,6 +117,19 @@ impl InitialTokens {
             management: management.map(stored).transpose()?,
             others: config.initial_tokens.iter().cloned().map(stored).collect::<Result<_, _>>()?,
         })
+    }
+
+    /// Returns the command that creates the next missing token.
+    fn next_command(&self, state: &State) -> Option<AclCommand> {
+        let is_missing =
+            |token: &&StoredToken| state.acl.token_by_secret(&token.secret_hash).is_none();
+        let mut others = self.others.iter().filter(|_| state.acl.bootstrap_index() == 0);
+        match others.find(is_missing) {
+            Some(token) => {
+                Some(AclCommand::SetToken { token: Box::new(token.clone()), replaces: false })
+            }
+            None => management_command(state, self.management.as_ref()?),
+        }
     }
 }
 
@@ -121,18 +166,7 @@ async fn create_and_expire_tokens(server: &Server, initial: &InitialTokens) {
             log_failure_and_back_off(server.propose(insert).await).await;
             continue;
         }
-        let is_missing =
-            |token: &&StoredToken| state.acl.token_by_secret(&token.secret_hash).is_none();
-        let mut others = initial.others.iter().filter(|_| is_new);
-        if let Some(token) = others.find(is_missing) {
-            let token = Box::new(token.clone());
-            let insert = Command::Acl(AclCommand::SetToken { token, replaces: false });
-            log_failure_and_back_off(server.propose(insert).await).await;
-            continue;
-        }
-        if let Some(token) = &initial.management
-            && let Some(command) = management_command(&state, token)
-        {
+        if let Some(command) = initial.next_command(&state) {
             log_failure_and_back_off(server.propose(Command::Acl(command)).await).await;
             continue;
         }
