@@ -1,6 +1,6 @@
 //! No single agent's file, outage or restore weakens the cluster's ACLs.
 
-use harness::within;
+use harness::{Agent, within};
 use serde_json::{Value, json};
 
 use super::{
@@ -105,4 +105,20 @@ fn restore_into_weaker_servers_needs_the_flag() {
         let is_open = text(&target.run("doctor -security")).contains("ACLs do not deny by default");
         assert_eq!(is_open, setting.starts_with("acl."), "{setting}");
     }
+}
+
+#[test]
+fn management_token_of_a_follower_bootstraps_a_new_cluster() {
+    let autopilot = json!({"server_stabilization_time": "1s"});
+    let leader = Member::primary(&json!({"acl": {"enabled": true}, "autopilot": autopilot}));
+    let mut follower = Agent::client(&leader.agent);
+    follower.process.kill();
+    let agent_token = "22222222-2222-4222-8222-222222222222";
+    let acl = json!({"enabled": true, "tokens": {"initial_management": MANAGEMENT},
+        "initial_tokens": [{"SecretID": agent_token}]});
+    let config = json!({"server": true, "primary_datacenter": "dc1", "acl": acl});
+    follower.write_config("02-server.json", &config);
+    follower.restart();
+    leader.wait_for_status("/v1/acl/tokens", 200);
+    assert_eq!(leader.send_as(agent_token, "GET /v1/acl/token/self", &Value::Null).status, 200);
 }
