@@ -32,7 +32,7 @@ pub(crate) async fn get_readiness(cx: Context, _: Request) -> Result<Response, H
     };
     let has_contact =
         || server.consensus().last_contact().is_some_and(|ago| ago < MAX_LAST_CONTACT);
-    // Only the leader creates the token, and it may lack a follower's setting.
+    // Only the leader waits for the token, because it creates its own at once.
     let initial = cx.agent.role.as_ref().and_then(|it| it.initial_tokens.management.as_ref());
     let awaits_token = server.is_leader()
         && cx.agent.acl.is_enabled()
