@@ -15,6 +15,7 @@ mod config_files;
 mod file_limit;
 mod handover;
 mod last_seen;
+mod leader_tasks;
 mod listeners;
 mod metrics;
 mod pid_file;
