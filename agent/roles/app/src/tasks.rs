@@ -169,16 +169,18 @@ impl BackgroundTasks {
                 async move { acl.maintain_global_tokens().await }
             });
         }
-        let parts = (agent.clone(), server.clone(), role.initial_tokens.clone());
-        // Safe to restart after a panic: the task creates only the tokens that are missing.
-        tasks.restart_until_shutdown("acl.bootstrap", move || {
-            let (agent, server, initial) = parts.clone();
-            async move {
-                agent.wait_for_acls().await;
-                tokens::bootstrap_acls_as_follower(&server, &initial).await;
-                std::future::pending().await
-            }
-        });
+        if role.initial_tokens.management.is_some() {
+            let parts = (agent.clone(), server.clone(), role.initial_tokens.clone());
+            // Safe to restart after a panic: the task creates only the tokens that are missing.
+            tasks.restart_until_shutdown("acl.bootstrap", move || {
+                let (agent, server, initial) = parts.clone();
+                async move {
+                    agent.wait_for_acls().await;
+                    tokens::bootstrap_acls_as_follower(&server, &initial).await;
+                    std::future::pending().await
+                }
+            });
+        }
         let forwarding = server.clone();
         // Safe to restart after a panic: only the reports of one batch are lost.
         self.spawn_restartable("traffic", move |until| {

@@ -76,12 +76,10 @@ pub async fn maintain_acl_tokens(
 pub async fn bootstrap_acls_as_follower(server: &Server, initial: &InitialTokens) {
     let current = || server.store().snapshot();
     let is_new = |state: &State| state.acl.bootstrap_index() == 0;
-    while initial.management.is_some() && is_new(&current()) {
-        // The leader's task stores the anonymous token first.
-        let anonymous =
-            current().acl.token(ANONYMOUS_ACCESSOR).map(|stored| stored.token.create_index);
+    while is_new(&current()) {
+        let has_begun = has_leader_enabled_acls(&current());
         sleep(LEADER_HEAD_START).await;
-        if anonymous.unwrap_or_default() == 0 {
+        if !has_begun {
             continue;
         }
         // Without the barrier, a server that replays an old log would recreate deleted tokens.
@@ -93,6 +91,11 @@ pub async fn bootstrap_acls_as_follower(server: &Server, initial: &InitialTokens
             log_failure_and_back_off(server.propose(Command::Acl(command)).await).await;
         }
     }
+}
+
+/// Returns whether a leader has stored the anonymous token, which is the first step of its task.
+fn has_leader_enabled_acls(state: &State) -> bool {
+    state.acl.token(ANONYMOUS_ACCESSOR).is_some_and(|stored| stored.token.create_index > 0)
 }
 
 impl InitialTokens {
@@ -117,6 +120,20 @@ impl InitialTokens {
             management: management.map(stored).transpose()?,
             others: config.initial_tokens.iter().cloned().map(stored).collect::<Result<_, _>>()?,
         })
+    }
+
+    /// Returns whether this server is about to create its management token in a new cluster.
+    ///
+    /// A follower does not create it under a leader without ACLs. Waiting for the token there would
+    /// block the rolling update that enables ACLs.
+    pub fn is_management_token_pending(&self, state: &State, is_leader: bool) -> bool {
+        let is_missing = |token: &StoredToken| {
+            state.acl.token_by_secret(&token.secret_hash).is_none()
+                && !state.acl.knows_initial_secret(&token.secret_hash)
+        };
+        state.acl.bootstrap_index() == 0
+            && self.management.as_ref().is_some_and(is_missing)
+            && (is_leader || has_leader_enabled_acls(state))
     }
 
     /// Returns the command that creates the next missing token.
@@ -249,5 +266,21 @@ mod tests {
         assert!(lead(&mut state, 1) && lead(&mut state, 2));
         apply(&mut state, Command::Acl(AclCommand::DeleteTokens(vec!["1".into(), "2".into()])));
         assert_eq!([1, 2, 3].map(|secret| lead(&mut state, secret)), [false, false, true]);
+    }
+
+    #[test]
+    fn follower_awaits_its_token_only_under_a_leader_with_acls() {
+        let token = StoredToken { token: Token::default(), secret_hash: [1; 32], expires: None };
+        let initial = InitialTokens { management: Some(token), others: Vec::new() };
+        let pending = |state: &State| {
+            [true, false].map(|is_leader| initial.is_management_token_pending(state, is_leader))
+        };
+        let mut state = State::default();
+        assert_eq!(pending(&state), [true, false]);
+        let token = Box::new((*state.acl.token(ANONYMOUS_ACCESSOR).unwrap()).clone());
+        apply(&mut state, Command::Acl(AclCommand::SetToken { token, replaces: true }));
+        assert_eq!(pending(&state), [true, true]);
+        assert!(lead(&mut state, 2), "the leader has another secret");
+        assert_eq!(pending(&state), [false, false]);
     }
 }

@@ -32,15 +32,10 @@ pub(crate) async fn get_readiness(cx: Context, _: Request) -> Result<Response, H
     };
     let has_contact =
         || server.consensus().last_contact().is_some_and(|ago| ago < MAX_LAST_CONTACT);
-    // Only the leader waits for the token, because it creates its own at once.
-    let initial = cx.agent.role.as_ref().and_then(|it| it.initial_tokens.management.as_ref());
-    let awaits_token = server.is_leader()
-        && cx.agent.acl.is_enabled()
-        && initial.is_some_and(|token| {
-            let acl = &server.store().snapshot().acl;
-            acl.bootstrap_index() == 0
-                && acl.token_by_secret(&token.secret_hash).is_none()
-                && !acl.knows_initial_secret(&token.secret_hash)
+    let awaits_token = cx.agent.acl.is_enabled()
+        && cx.agent.role.as_ref().is_some_and(|role| {
+            let state = server.store().snapshot();
+            role.initial_tokens.is_management_token_pending(&state, server.is_leader())
         });
     let missing = if !server.known_leader() {
         Some("no cluster leader")
