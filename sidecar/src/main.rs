@@ -40,7 +40,7 @@ fn main() -> ExitCode {
 fn run_subcommand_or_proxy(flags: Flags) -> anyhow::Result<ExitCode> {
     panic_hook::install();
     match &flags.command {
-        Some(Command::Probe { admin }) => run_probe(*admin),
+        Some(Command::Probe { admin, wait }) => run_probe(*admin, *wait),
         Some(Command::Redirect(redirect)) => redirect.run(),
         Some(Command::CheckRedirect) => cni::check_redirect(),
         Some(Command::InstallCni(install)) => install.install_or_check(&flags.log),
@@ -54,9 +54,10 @@ fn print_error(line: &str) {
 }
 
 #[expect(clippy::print_stdout, reason = "the output of a probe")]
-fn run_probe(admin: std::net::SocketAddr) -> anyhow::Result<ExitCode> {
+fn run_probe(admin: std::net::SocketAddr, wait_seconds: u16) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    match runtime.block_on(probe::probe(admin)) {
+    let wait = std::time::Duration::from_secs(wait_seconds.into());
+    match runtime.block_on(probe::wait_until_ready(admin, wait)) {
         Ok(line) => {
             println!("{line}");
             Ok(ExitCode::SUCCESS)

@@ -59,6 +59,8 @@ pub const META_K8S_SERVICE_NAME: &str = "k8s-service-name";
 /// Meta key for the name of the Kubernetes cluster that owns a service instance, an agentless node
 /// or a config entry. An operator does not modify entries of other clusters.
 pub const META_K8S_CLUSTER: &str = "k8s-cluster";
+/// Meta key for the system that created a service instance or a config entry. Read by UIs.
+pub const META_EXTERNAL_SOURCE: &str = "external-source";
 /// Config entry meta key for the datacenter of the operator that manages the entry.
 pub const META_SOURCE_DATACENTER: &str = "consul.hashicorp.com/source-datacenter";
 /// Config entry meta key for the custom resource that defines the entry, as `namespace/name`.
@@ -169,6 +171,8 @@ pub const ENV_EXPOSE: &str = "LICTOR_EXPOSE";
 pub const ENV_RELAYS: &str = "LICTOR_RELAYS";
 /// Sidecar variable: if `true`, a transparent pod may start before it has a service name.
 pub const ENV_OPTIONAL_IDENTITY: &str = "LICTOR_OPTIONAL_IDENTITY";
+/// Variable of `lictor-sidecar probe`: seconds to wait for a starting sidecar.
+pub const ENV_PROBE_WAIT: &str = "LICTOR_PROBE_WAIT";
 /// Sidecar variable: number of worker threads.
 pub const ENV_THREADS: &str = "LICTOR_THREADS";
 /// Sidecar variable: if `false`, post-quantum key exchange is not offered to other sidecars.

@@ -7,6 +7,7 @@ use http::{Request, header};
 use lictor_sidecar_net::fetch::{self, Failure};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_RESPONSE_BYTES: usize = 4096;
 
 /// Queries the admin listener at `admin`. Returns the status line if the sidecar is ready.
@@ -20,6 +21,22 @@ pub async fn probe(admin: SocketAddr) -> Result<String, String> {
         Ok(Ok((false, text))) => Err(format!("not ready: {text}")),
         Ok(Err(error)) => Err(format!("failed to query {admin}: {error}")),
         Err(_) => Err(format!("failed to query {admin}: no response within {PROBE_TIMEOUT:?}")),
+    }
+}
+
+/// Repeats [`probe`] for up to `wait`. kubelet publishes a warning for each failed probe, even if
+/// the sidecar is only starting slowly.
+///
+/// # Errors
+/// The error of the last probe.
+pub async fn wait_until_ready(admin: SocketAddr, wait: Duration) -> Result<String, String> {
+    let deadline = tokio::time::Instant::now() + wait;
+    loop {
+        let result = probe(admin).await;
+        if result.is_ok() || tokio::time::Instant::now() >= deadline {
+            return result;
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 

@@ -181,6 +181,16 @@ async fn probe_waits_for_starting_sidecar() {
     assert_eq!(probe::probe(admin).await, Ok("ready".to_owned()));
 }
 
+#[tokio::test]
+async fn waiting_probe_outlasts_a_closed_admin_port() {
+    let (server, admin) = (Server::start(HOUR), unused_address());
+    let mut waiting = Box::pin(probe::wait_until_ready(admin, Duration::from_secs(30)));
+    let early = tokio::time::timeout(Duration::from_millis(100), &mut waiting).await;
+    assert!(early.is_err(), "{early:?}");
+    let _sidecar = start(Config { admin: Some(admin), ..config(server.address, "web") });
+    assert_eq!(waiting.await, Ok("ready".to_owned()));
+}
+
 /// A sidecar is ready even if its upstreams have no instances. Otherwise two services that call
 /// each other could never start.
 #[tokio::test]
