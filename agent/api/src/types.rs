@@ -26,6 +26,7 @@ pub mod intention;
 pub mod join;
 pub mod kubernetes;
 pub mod kv;
+pub mod managed_entry;
 pub mod observed;
 pub mod operator;
 pub mod peering;

@@ -50,7 +50,7 @@ pub(super) const ROUTINE_WORK: [Operation; 54] = [
     SetIntention(Source::Any, Service::Api, Some(Access::Allow)),
     SetIntention(Source::ProdNamespace, Service::Db, Some(Access::Deny)),
     SetIntention(Source::ProdNamespace, Service::Db, None),
-    SetIntention(Source::Caller(Caller::Web), Service::Feed, Some(Access::Deny)),
+    DenyInEmergency(Caller::Web, Service::Feed),
     RotateToken(SIDECAR, false),
     RotateToken(Part::Caller(Caller::Web), false),
     RotateToken(Part::Caller(Caller::Jobs), true),

@@ -33,6 +33,8 @@ pub(super) enum Operation {
     Remove(Instance),
     SetMaintenance(Instance, bool),
     SetIntention(Source, Service, Option<Access>),
+    /// Denies a caller through the secondary, while a Kubernetes resource manages the intentions.
+    DenyInEmergency(Caller, Service),
     /// Reloads all agents.
     SetDefaultPolicy(DefaultPolicy),
     SetResolver(Service, Option<Resolver>),
@@ -199,6 +201,12 @@ impl Operation {
             SetIntention(from, to, access) if is_http(to) || access != Some(Access::DenyAdmin) => {
                 set(&mut model.config.intentions, (to, from), access);
             }
+            DenyInEmergency(caller, service)
+                if model.faults.is_empty()
+                    && model.config.intentions.keys().any(|(to, _)| *to == service) =>
+            {
+                model.config.intentions.insert((service, Source::Caller(caller)), Access::Deny);
+            }
             SetDefaultPolicy(policy) if model.faults.is_empty() => model.default_policy = policy,
             SetResolver(it, resolver) => set(&mut model.config.resolvers, it, resolver),
             SetDefaultSubset(it, subset) => set(&mut model.config.default_subsets, it, subset),
@@ -291,6 +299,9 @@ impl Operation {
             RotateRoot => rotate_root(mesh.server(after, Dc::Dc1)),
             Peering(change) => change.perform(mesh, after),
             Rebuild => operator::restore_and_rebuild(mesh, after),
+            DenyInEmergency(caller, service) => {
+                operator::deny_in_emergency(mesh, after, caller, service)
+            }
             Intrude => teams::intrude(mesh, after),
             WeakenAclFile(node) => teams::weaken_acl_file(mesh, node),
             RotateToken(part, revokes) => teams::rotate_token(mesh, after, part, revokes),

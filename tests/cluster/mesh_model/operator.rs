@@ -1,10 +1,11 @@
-//! Plays the part of the Kubernetes operator in a rebuild of the primary datacenter.
+//! Plays the part of the Kubernetes operator of the primary datacenter.
 
 use std::time::Duration;
 
 use harness::wait::pause;
-use lictor_api::types::rebuild::{
-    HEARTBEAT_CHECK, REBUILD_PATH, REBUILDING_NOTE, heartbeat_node, synced_note,
+use lictor_api::{
+    contract::{META_K8S_CLUSTER, META_K8S_RESOURCE},
+    types::rebuild::{HEARTBEAT_CHECK, REBUILD_PATH, REBUILDING_NOTE, heartbeat_node, synced_note},
 };
 use serde_json::json;
 
@@ -12,7 +13,7 @@ use super::{
     deployment::{Deployment, put},
     model::{Access, Model},
     pod::CLUSTER,
-    topology::{Dc, Node},
+    topology::{Caller, Dc, Node, Service},
 };
 use crate::federation::{entries, get, wait_for};
 
@@ -39,6 +40,31 @@ pub(super) fn restore_and_rebuild(mesh: &mut Deployment, model: &Model) {
         let [primary, secondary] = Dc::ALL.map(|dc| entries(mesh.server(model, dc)));
         (primary? == secondary?).then_some(()).ok_or_else(|| "the entries differ".to_owned())
     });
+}
+
+/// The servers accept only the deny. The entry is released afterwards, so that the model can write it.
+pub(super) fn deny_in_emergency(
+    mesh: &mut Deployment,
+    model: &Model,
+    caller: Caller,
+    service: Service,
+) {
+    let (primary, secondary) = (mesh.server(model, Dc::Dc1), mesh.server(model, Dc::Dc2));
+    let path = format!("/v1/config/service-intentions/{}", service.name());
+    let mut entry = wait_for("the intentions", || get(primary, &path));
+    entry["Meta"] = json!({META_K8S_CLUSTER: CLUSTER, META_K8S_RESOURCE: "prod/intentions"});
+    put(primary, "/v1/config", &entry);
+    for (flags, is_accepted, message) in [
+        ("-deny", true, "this deny overrides"),
+        ("-allow", false, "lift the emergency deny"),
+        ("-deny -release", true, "no longer has any effect"),
+    ] {
+        let names = format!("{} {}", caller.name(), service.name());
+        let output = secondary.sh(&format!("consul intention create -replace {flags} {names}"));
+        let has_message = String::from_utf8_lossy(&output.stderr).contains(message);
+        assert!(output.status.success() == is_accepted && has_message, "{flags}: {output:?}");
+    }
+    mesh.write_entries(model);
 }
 
 fn complete(mesh: &mut Deployment, model: &Model) {

@@ -178,6 +178,20 @@ macro_rules! config_entries {
                 }
             }
 
+            /// Removes `keys` from `Meta`.
+            pub fn remove_meta(&mut self, keys: &[&str]) {
+                let stays = |key: &String| !keys.contains(&key.as_str());
+                match self {
+                    $(Self::$variant(entry) => entry.meta.retain(|key, _| stays(key)),)*
+                    Self::ServiceIntentions(entry) => entry.meta.retain(|key, _| stays(key)),
+                    Self::Document(document) => {
+                        if let Some(Value::Object(meta)) = document.get_mut("Meta") {
+                            meta.retain(|key, _| stays(key));
+                        }
+                    }
+                }
+            }
+
             /// Sets the Raft indexes of the creation and of the last change.
             pub fn set_indexes(&mut self, create: u64, modify: u64) {
                 match self {

@@ -7,7 +7,7 @@ use super::{
     attached_route::AttachedExplanation, catalog::ServiceKind, gateway::GatewayExplanation,
     intention::Intention,
 };
-use crate::contract::META_K8S_CLUSTER;
+use crate::{contract::META_K8S_CLUSTER, types::managed_entry::META_EMERGENCY_DENY};
 
 /// Path of the endpoint that returns a [`RouteExplanation`].
 pub const EXPLAIN_PATH: &str = "/v1/internal/explain";
@@ -234,6 +234,8 @@ pub struct DecidingIntention {
     pub precedence: u32,
     /// Whether the operator manages the intention for a `ServiceIntentions` resource.
     pub is_from_kubernetes: bool,
+    /// Whether the intention is a deny that overrides such a resource.
+    pub is_emergency_deny: bool,
 }
 
 impl ExplainedSplit {
@@ -265,6 +267,7 @@ impl From<&Intention> for DecidingIntention {
             destination_name: intention.destination_name.clone(),
             precedence: intention.precedence,
             is_from_kubernetes: intention.meta.contains_key(META_K8S_CLUSTER),
+            is_emergency_deny: intention.meta.contains_key(META_EMERGENCY_DENY),
         }
     }
 }

@@ -30,6 +30,13 @@ pub const CHECKPOINT_CONFIG_MAP: &str = "lictor-checkpoint";
 /// Holds a JSON object that includes the fields of [`LastCompleteState`].
 pub const CHECKPOINT_KEY: &str = "checkpoint.json";
 
+/// The effect of [`RebuildRisk::LostData`].
+pub const LOST_DATA_EFFECT: &str = "the operator has rebuilt the mesh from Kubernetes, but KV data, \
+    ACL tokens and config entries from the CLI, the API or the UI are gone";
+/// The fix for [`RebuildRisk::LostData`].
+pub const LOST_DATA_FIX: &str =
+    "restore a snapshot if you need them; see docs/operations/backup.md#on-kubernetes";
+
 /// The claimed service names of each namespace.
 pub type NameOwners = BTreeMap<String, BTreeMap<String, ClaimedBy>>;
 
@@ -76,6 +83,9 @@ pub struct LastCompleteState {
     pub records_error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub records_loss: Option<RecordsLoss>,
+    /// The Unix time at which the operator last found the servers without their data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_lost_at: Option<i64>,
 }
 
 /// A rebuild without complete security records. Deleted pods may still have valid certificates.
@@ -135,6 +145,11 @@ pub enum RebuildRisk {
         /// RFC 3339.
         until: String,
     },
+    /// The servers have recently started without their data, and no snapshot was restored since.
+    LostData {
+        /// RFC 3339.
+        time: String,
+    },
     /// A risk that a newer server reports.
     #[serde(other)]
     Unknown,
@@ -181,6 +196,14 @@ impl StatePosition {
             && earlier.policy_index <= self.policy_index
     }
 
+    /// Returns whether the servers have founded a new cluster after `earlier`, and have restored no
+    /// snapshot.
+    pub fn has_lost_data_of(&self, earlier: &Self) -> bool {
+        !earlier.cluster_id.is_empty()
+            && earlier.cluster_id != self.cluster_id
+            && self.restored_at == 0
+    }
+
     /// Like [`Self::continues`], but allows a restore in between.
     pub fn has_reached(&self, earlier: &Self) -> bool {
         let restored_at = earlier.restored_at.max(self.restored_at);
@@ -216,6 +239,7 @@ mod tests {
             [("b", [0, 90, 90]), ("a", [60, 60, 60]), ("a", [0, 49, 40]), ("a", [0, 90, 39])]
         {
             assert!(!at(id, indexes).continues(&earlier), "{id} {indexes:?}");
+            assert_eq!(at(id, indexes).has_lost_data_of(&earlier), id == "b", "{id} {indexes:?}");
             assert_eq!(at(id, indexes).has_reached(&earlier), indexes[0] > 0, "{id} {indexes:?}");
         }
     }

@@ -11,7 +11,7 @@ use http::{Method, StatusCode};
 use lictor_api::list::join_first;
 use lictor_api::{
     client::{Answer, Client, ClientError, escape},
-    types::config_entry::ConfigEntry,
+    types::{config_entry::ConfigEntry, managed_entry::release_query},
 };
 use serde_json::Value;
 
@@ -31,6 +31,9 @@ pub struct WriteCommand {
     /// Expected ModifyIndex for -cas; 0 means the entry must not exist
     #[arg(long, default_value_t = 0)]
     modify_index: u64,
+    /// Change an entry that a Kubernetes resource manages, and take it from that resource
+    #[arg(long)]
+    release: bool,
     /// HCL or JSON file with one or more entries, or - for stdin
     files: Vec<String>,
     #[command(flatten)]
@@ -85,10 +88,10 @@ impl WriteCommand {
     async fn write(&self, client: &Client, entry: &ConfigEntry) -> anyhow::Result<()> {
         let (kind, name) = (entry.kind(), entry.name());
         let index = self.modify_index.to_string();
-        let query = [("cas", index.as_str())];
+        let query = write_query(self.cas.then_some(&index), self.release);
         let previous = read_stored_entry(client, kind, name).await;
         let answer = client
-            .put_json("/v1/config", if self.cas { &query } else { &[] }, entry)
+            .put_json("/v1/config", &query, entry)
             .await
             .with_context(|| format!("Error writing config entry {kind}/{name}"))?;
         ensure!(answer.text().trim() == "true", "Config entry not updated: {kind}/{name}");
@@ -102,6 +105,11 @@ impl WriteCommand {
         }
         Ok(())
     }
+}
+
+/// Returns the query for the flags `-cas` and `-release`.
+fn write_query(index: Option<&str>, releases: bool) -> Vec<(&str, &str)> {
+    index.map(|index| ("cas", index)).into_iter().chain(release_query(releases)).collect()
 }
 
 /// Lists the entries before and after the failed one, which has the index `failed`.
@@ -233,6 +241,9 @@ pub struct DeleteCommand {
     /// Expected ModifyIndex for -cas
     #[arg(long, default_value_t = 0)]
     modify_index: u64,
+    /// Delete an entry that a Kubernetes resource manages
+    #[arg(long)]
+    release: bool,
     /// HCL or JSON file with the entry to delete, instead of -kind and -name
     #[arg(long, default_value = "")]
     filename: String,
@@ -260,11 +271,10 @@ Example:
         ensure!(has_index || !self.cas, "Must specify a -modify-index greater than 0 with -cas");
         ensure!(self.cas || !has_index, "Cannot specify -modify-index without -cas");
         let index = self.modify_index.to_string();
-        let query = [("cas", index.as_str())];
-        let query = if self.cas { &query[..] } else { &[] };
+        let query = write_query(self.cas.then_some(&index), self.release);
         let ConfigEntrySelector { kind, name, .. } = &self.which;
         let failure = format!("Error deleting config entry {kind}/{name}");
-        let answer = self.which.send(Method::DELETE, query, failure).await?;
+        let answer = self.which.send(Method::DELETE, &query, failure).await?;
         ensure!(!self.cas || answer.trim() == "true", "Config entry not deleted: {kind}/{name}");
         output::print_line(format!("Config entry deleted: {kind}/{name}"));
         Ok(ExitCode::SUCCESS)

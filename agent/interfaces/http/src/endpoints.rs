@@ -19,6 +19,7 @@ mod gateways;
 mod health;
 mod keyring;
 mod kv;
+mod managed_entry;
 mod near;
 mod operator;
 mod other_servers;

@@ -520,6 +520,10 @@ errors! {
     IntentionMeta = INTERNAL_SERVER_ERROR(
         "Meta must not be specified; it belongs to the service-intentions config entry"
     );
+    /// A Kubernetes resource manages the entry. The text names the resource and the change to make.
+    ManagedEntry(String) = CONFLICT("{0}");
+    /// The parameter `kubernetes-owner` has an unknown value.
+    OwnerParameter(String) = BAD_REQUEST("kubernetes-owner is {0:?}: use release or keep");
     /// The ID in the path is not a UUID.
     IntentionId = BAD_REQUEST("failed intention lookup: index error: UUID must be 36 characters");
     /// An intention with the same source and destination already exists.

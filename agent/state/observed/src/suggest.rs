@@ -91,8 +91,8 @@ impl SuggestionBuilder<'_> {
             self.skip(
                 pair,
                 format!(
-                    "the Kubernetes operator manages the intentions of this destination and would \
-                     undo a write: change the ServiceIntentions resource {resource:?} instead"
+                    "the Kubernetes operator manages the intentions of this destination: \
+                     change the ServiceIntentions resource {resource:?} instead"
                 ),
             );
         }

@@ -126,12 +126,10 @@ impl NameOwners {
         }
     }
 
-    /// Returns the `ServiceIntentions` fields that allow `source`, because they differ from
-    /// qualified names. Returns `None` if neither name is qualified, or if `service` has no owner.
+    /// Returns the change to a `ServiceIntentions` resource that allows `source`, or `None` if no
+    /// namespace owns `service`.
     pub fn resource_advice(&self, source: &str, service: &str) -> Option<String> {
-        let namespace = self.qualified_namespace_of(service).or_else(|| {
-            self.owner(service).filter(|_| self.qualified_namespace_of(source).is_some())
-        })?;
+        let namespace = self.qualified_namespace_of(service).or_else(|| self.owner(service))?;
         let source = match self.short_name_and_namespace(source) {
             Some((short, own)) if own == namespace => yaml_scalar(short),
             Some((short, other)) => {

@@ -9,7 +9,7 @@ use lictor_api::{
     client::{Answer, Client},
     namespace::Pattern,
     text_file,
-    types::intention::Intention,
+    types::{intention::Intention, managed_entry::release_query},
     wire,
 };
 
@@ -38,6 +38,9 @@ pub struct CreateCommand {
     /// Replace an intention with the same source and destination, and delete its L7 permissions
     #[arg(long)]
     replace: bool,
+    /// Change an entry that a Kubernetes resource manages, and take it from that resource
+    #[arg(long)]
+    release: bool,
     /// Metadata as key=value; repeatable
     #[arg(long)]
     meta: Vec<String>,
@@ -55,6 +58,9 @@ impl Subcommand for CreateCommand {
 api.prod is the service api in the qualified namespace prod. '*.prod' is all services of that
 namespace, and '*.default' is all names without a namespace. Consul's forms prod/api, 'prod/*' and
 '*/*' work too.
+
+If a Kubernetes resource manages the destination, a deny overrides it until you delete the deny.
+Other changes belong in the resource.
 
 Examples:
   lictor intention create web db
@@ -114,26 +120,22 @@ impl CreateCommand {
     async fn create(&self, client: &Client, intention: &Intention) -> anyhow::Result<()> {
         let existing =
             if self.replace { find_stored_intention(client, intention).await? } else { None };
+        let query = Vec::from_iter(release_query(self.release));
         let answer = match existing {
             None => {
                 let body = serde_json::to_vec(intention)?;
                 client
-                    .send(Method::POST, "/v1/connect/intentions", &[], body.into())
+                    .send(Method::POST, "/v1/connect/intentions", &query, body.into())
                     .await
                     .and_then(Answer::success)?
             }
             Some(existing) if existing.id.is_empty() => {
-                client
-                    .put_json(
-                        EXACT_INTENTION_API_PATH,
-                        &source_and_destination_query(intention),
-                        intention,
-                    )
-                    .await?
+                let query = [&source_and_destination_query(intention)[..], &query].concat();
+                client.put_json(EXACT_INTENTION_API_PATH, &query, intention).await?
             }
             Some(existing) => {
                 let path = format!("/v1/connect/intentions/{}", existing.id);
-                client.put_json(&path, &[], intention).await?
+                client.put_json(&path, &query, intention).await?
             }
         };
         output::print_response_warning(&answer);

@@ -7,7 +7,7 @@ use http::StatusCode;
 use lictor_api::{
     client::escape,
     namespace::Pattern,
-    types::{explain::IntentionDecision, intention::Intention},
+    types::{explain::IntentionDecision, intention::Intention, managed_entry::release_query},
 };
 
 use super::{create::EXACT_INTENTION_API_PATH, request_flags::RequestFlags};
@@ -279,6 +279,9 @@ fn print_request_details(decision: &IntentionDecision) {
 
 #[derive(Debug, clap::Args)]
 pub struct DeleteCommand {
+    /// Change an entry that a Kubernetes resource manages, and take it from that resource
+    #[arg(long)]
+    release: bool,
     #[command(flatten)]
     which: IntentionSelector,
     #[command(flatten)]
@@ -296,6 +299,7 @@ Examples:
 
     async fn run(self) -> anyhow::Result<ExitCode> {
         let (path, query) = self.which.endpoint();
+        let query = Vec::from_iter(query.into_iter().chain(release_query(self.release)));
         let deleted = self.api.client()?.delete(&path, &query).await;
         let answer = deleted.context("Error deleting the intention")?;
         output::print_line("Intention deleted.");

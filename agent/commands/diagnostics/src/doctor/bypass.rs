@@ -63,8 +63,8 @@ impl MeshBypassServices {
         let direct = warning(
             &self.not_transparent,
             "pods without a transparent proxy use mTLS and intentions only for their upstreams",
-            "set the chart value connectInject.transparentProxy.defaultEnabled=true and restart \
-             the pods, unless a NetworkPolicy closes their ports",
+            "follow docs/kubernetes/adopt.md, and remove any setting that turns the transparent \
+             proxy off, unless a NetworkPolicy closes their ports",
         );
         let cause = "permissive mode accepts connections without mTLS or intentions";
         let pods = self.unprotected_pods.iter();

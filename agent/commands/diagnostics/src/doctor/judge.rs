@@ -118,6 +118,7 @@ pub(super) fn evaluate_facts(facts: &DoctorFacts) -> Vec<Finding> {
     if has_leader {
         findings.extend(readiness_finding(facts));
         findings.extend(server_health_findings(facts));
+        findings.extend(single_server_pod_finding(facts));
     }
     findings.extend(failed_member_findings(facts));
     findings.extend(facts.members.iter().flat_map(|it| default_policy::findings(it)));
@@ -351,6 +352,22 @@ fn server_health_findings(facts: &DoctorFacts) -> Vec<Finding> {
         findings.push(Finding::ok("servers", text));
     }
     findings
+}
+
+/// Warns if the only server is a pod of the chart, because a routine drain of its node stops it.
+fn single_server_pod_finding(facts: &DoctorFacts) -> Option<Finding> {
+    facts.own.as_ref().ok()?.diagnosis.operator.as_ref()?;
+    let [server] = &facts.servers.as_ref().ok()?.servers[..] else { return None };
+    let text = format!(
+        "{} is the only server, so no mesh pod can start while a drain has evicted it; with a \
+         node-local volume, it cannot move to another node",
+        server.name
+    );
+    let mend = "for production, set the chart value server.replicas=3";
+    server
+        .name
+        .ends_with("-server-0")
+        .then(|| Finding::new(Verdict::Warning, "servers", text, mend))
 }
 
 /// Reports each failed gossip member, or that none has failed.

@@ -1,7 +1,10 @@
 //! The check of `lictor doctor` for a running rebuild of the servers' state, and for a future one.
 
 use lictor_api::types::{
-    rebuild::{CHECKPOINT_CONFIG_MAP, RebuildRisk, RebuildState, RebuildStatus, heartbeat_node},
+    rebuild::{
+        CHECKPOINT_CONFIG_MAP, LOST_DATA_EFFECT, LOST_DATA_FIX, RebuildRisk, RebuildState,
+        RebuildStatus, heartbeat_node,
+    },
     replication::FOLLOW_COMMAND,
     security_records::SECURITY_RECORDS_CONFIG_MAP,
 };
@@ -141,6 +144,9 @@ fn risk_finding(risk: &RebuildRisk) -> Finding {
             "correct or remove that name; after a restart of all servers, proxies wait until it responds",
         ),
         RebuildRisk::LostRevocations { until } => return revocations_finding(until),
+        RebuildRisk::LostData { time } => {
+            (format!("the servers lost their data at {time}: {LOST_DATA_EFFECT}"), LOST_DATA_FIX)
+        }
         RebuildRisk::Unknown => {
             ("the servers report an unknown risk".to_owned(), "use the CLI of the servers' version")
         }
@@ -211,9 +217,10 @@ mod tests {
             ("optional-checkpoint", "from Kubernetes"),
             ("unsaved-records", "deleted pods: forbidden"),
             ("failed-ca-backup", "forbidden"),
+            ("lost-data", "or the UI are gone"),
             ("newer", "unknown risk"),
         ] {
-            let status = json!({"Risks": [{"Risk": risk, "Error": "forbidden"}]});
+            let status = json!({"Risks": [{"Risk": risk, "Error": "forbidden", "Time": "noon"}]});
             let value = serde_json::from_value(status).unwrap();
             let found = findings(&Ok(Some(Visible { value, is_filtered: false })), false);
             assert!(found[0].verdict == Verdict::Warning && found[0].text.ends_with(expected));

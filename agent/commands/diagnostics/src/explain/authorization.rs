@@ -186,6 +186,11 @@ fn denial_advice(facts: &ExplainFacts, service: &str, decision: &IntentionDecisi
         _ if decision.reason == BAD_REQUEST_REASON => {
             "change the request, or RequestNormalization in the mesh config entry".to_owned()
         }
+        Some(intention) if intention.is_emergency_deny => format!(
+            "to lift this emergency deny: lictor intention delete {} {}",
+            shell_quote(&intention.source_name),
+            shell_quote(&intention.destination_name)
+        ),
         Some(intention) if intention.is_from_kubernetes => {
             // An allow source would replace or bypass all of the permissions.
             let allow = facts
@@ -209,7 +214,7 @@ fn denial_advice(facts: &ExplainFacts, service: &str, decision: &IntentionDecisi
         {
             create("-replace ")
         }
-        None if pod_proxies(&facts.destination).next().is_some()
+        _ if pod_proxies(&facts.destination).next().is_some()
             && peers::source_finding(facts).is_none() =>
         {
             facts.owners.resource_advice(source, service).unwrap_or_else(|| create(""))

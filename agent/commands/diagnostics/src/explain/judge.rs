@@ -192,6 +192,7 @@ pub(super) fn build_explain_report(
         || findings
             .iter()
             .any(|it| it.verdict != Verdict::Ok && DOUBT_SUBJECTS.contains(&it.subject));
+    let has_open_ports = findings.iter().any(|finding| finding.subject == pods::OPEN_PORTS);
     // The summary quotes the cause of a total failure, or else the failing calls.
     let broken = findings.iter().filter(|it| it.verdict == Verdict::Broken);
     let rank = |subject: &str| PARTIAL_FAILURE_SUBJECTS.iter().position(|it| *it == subject);
@@ -204,6 +205,9 @@ pub(super) fn build_explain_report(
             "route" | "failover" => {
                 format!("{source} cannot use every route and target of {destination}: {text}")
             }
+            "intention" if has_open_ports => format!(
+                "{source} can reach the open ports of {destination}, but not through the mesh: {text}"
+            ),
             _ => format!("{source} does not reach {destination}: {text}"),
         }
     });

@@ -11,6 +11,9 @@ use super::{
 };
 use crate::diagnosis::{Finding, Verdict, mtls::STRICT_MTLS_ADVICE};
 
+/// Subject of the finding about a destination that accepts connections without mTLS.
+pub(super) const OPEN_PORTS: &str = "open ports";
+
 /// Returns a warning if some pods of the source service have no transparent proxy. Such pods list
 /// their upstreams in an annotation that the catalog does not show, so `lictor explain` cannot
 /// confirm that the destination is an upstream.
@@ -33,8 +36,7 @@ pub(super) fn unknown_upstream_finding(facts: &ExplainFacts) -> Option<Finding> 
 /// Returns a warning if pods of the destination service accept connections without mTLS.
 pub(super) fn open_ports_finding(facts: &ExplainFacts) -> Option<Finding> {
     let name = &facts.destination.name;
-    let warning =
-        |text: String, mend: &str| Finding::new(Verdict::Warning, "open ports", text, mend);
+    let warning = |text: String, mend: &str| Finding::new(Verdict::Warning, OPEN_PORTS, text, mend);
     if let Some(direct) =
         pod_count_phrase(&facts.destination, |row| !pod_has_transparent_proxy(row))
     {

@@ -30,7 +30,12 @@ use lictor_mesh::{
 use lictor_runtime::pool;
 use tokio::task;
 
-use super::{Context, HttpError, Request, Response, secrets, write_warning::with_warning};
+use super::{
+    Context, HttpError, Request, Response,
+    managed_entry::{Change, respect_owner, with_owner_warning},
+    secrets,
+    write_warning::with_warning,
+};
 use crate::{RequestExt, ResponseExt};
 
 /// Maximum size of the text that [`parse`] accepts. It is small, because any caller may send one.
@@ -141,11 +146,12 @@ pub(super) async fn put(cx: Context, request: Request) -> Result<Response, HttpE
     }
     let expected = request.number("cas")?;
     let command = ConfigEntryCommand::Upsert { entry: entry.clone(), expected };
-    if !propose(&cx, entry.kind(), &name, command).await? {
+    let (is_written, warning) = propose(&cx, &request, entry.kind(), &name, command).await?;
+    if !is_written {
         return Response::json(&false);
     }
     let response = Response::json(&true)?;
-    Ok(with_warning(&cx, response, entry).await)
+    Ok(with_warning(&cx, response, entry, warning).await)
 }
 
 /// `POST /v1/internal/ui/parse-config-entry`: converts an entry from HCL or JSON text to the JSON
@@ -228,15 +234,19 @@ fn review_entries(
     report
 }
 
-/// Validates the change, then replicates it.
+/// Validates the change, then replicates it. Returns whether it applied, and the warning about the
+/// entry's owner.
 async fn propose(
     cx: &Context,
+    request: &Request,
     kind: &str,
     name: &str,
     command: ConfigEntryCommand,
-) -> Result<bool, HttpError> {
+) -> Result<(bool, Option<String>), HttpError> {
     let command = enforce_rules(cx, kind, name, Command::ConfigEntry(Box::new(command))).await?;
-    cx.propose(validate_change(cx, command).await?).await
+    let Change { command, warning } = respect_owner(cx, request, command).await?;
+    let is_applied = cx.propose(validate_change(cx, command).await?).await?;
+    Ok((is_applied, warning.filter(|_| is_applied)))
 }
 
 /// Checks that the written rules compile and that all config entries remain consistent. Runs on the
@@ -359,11 +369,12 @@ pub(super) async fn delete(cx: Context, request: Request) -> Result<Response, Ht
     let expected = request.number("cas")?;
     let command =
         ConfigEntryCommand::Delete { kind: kind.into(), name: fold(name).into(), expected };
-    let deleted = propose(&cx, kind, name, command).await?;
-    if expected.is_some() {
-        return Response::json(&deleted);
-    }
-    Response::json(&serde_json::Map::new())
+    let (deleted, warning) = propose(&cx, &request, kind, name, command).await?;
+    let response = match expected {
+        Some(_) => Response::json(&deleted)?,
+        None => Response::json(&serde_json::Map::new())?,
+    };
+    Ok(with_owner_warning(response, warning))
 }
 
 #[cfg(test)]

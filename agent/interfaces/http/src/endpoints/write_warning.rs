@@ -13,10 +13,16 @@ use crate::{Context, Response};
 const MAX_INSPECTION_TIME: Duration = Duration::from_secs(2);
 
 /// Warns about the unapplied settings and likely mistakes of a written `entry`, in the log and in a
-/// response header. The body is unchanged, because clients parse it.
+/// response header. The body is unchanged, because clients parse it. `of_owner` concerns the
+/// Kubernetes resource that manages the entry.
 ///
 /// The write is already committed, so a failure here only omits the warning.
-pub(super) async fn with_warning(cx: &Context, response: Response, entry: ConfigEntry) -> Response {
+pub(super) async fn with_warning(
+    cx: &Context,
+    response: Response,
+    entry: ConfigEntry,
+    of_owner: Option<String>,
+) -> Response {
     let Ok(viewer) = cx.viewer() else { return response };
     let state = cx.agent.store.snapshot();
     let (config, tls) = (cx.agent.config.load_full(), cx.agent.tls.clone());
@@ -33,7 +39,8 @@ pub(super) async fn with_warning(cx: &Context, response: Response, entry: Config
             viewer: viewer.as_ref(),
             is_expired: &|| started.elapsed() >= MAX_INSPECTION_TIME,
         };
-        let mut warnings = Vec::from_iter(validation::write_warning(inspection, &entry));
+        let mut warnings = Vec::from_iter(of_owner);
+        warnings.extend(validation::write_warning(inspection, &entry));
         warnings.extend(validation::unknown_datacenters(&entry, &datacenters));
         if let ConfigEntry::IngressGateway(gateway) = &entry {
             let reserved = reserved_names(&config, &tls, &state);

@@ -17,6 +17,7 @@ mod health;
 mod kv;
 mod limits;
 mod login;
+mod managed_entry;
 mod metrics;
 mod monitor;
 mod observed;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use lictor_api::types::rebuild::{
     LastCompleteState, RebuildRisk, RebuildState, RecordsLoss, StatePosition,
 };
@@ -13,6 +13,9 @@ use tokio::time::sleep;
 
 use super::{RebuildMonitor, pause};
 use crate::{Server, checkpoint::read_checkpoint};
+
+/// How long `doctor` reports that the servers have lost their data.
+const LOST_DATA_REPORT_TIME: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 impl RebuildMonitor {
     /// Checks that the checkpoint has the claims and config entries of the previous round.
@@ -33,8 +36,10 @@ impl RebuildMonitor {
                 Some(expected) => {
                     let checkpoint = read_checkpoint(kubernetes).await;
                     let loss = checkpoint.as_ref().ok().and_then(|it| it.records_loss.clone());
+                    let lost_at = checkpoint.as_ref().ok().and_then(|saved| saved.data_lost_at);
                     checkpoint_risk(checkpoint, &expected)
                         .or_else(|| revocation_risk(&loss?, server.store().snapshot().ca.as_ref()?))
+                        .or_else(|| lost_data_risk(lost_at?, &expected, Timestamp::now()))
                         .or((!kubernetes.requires_checkpoint())
                             .then_some(RebuildRisk::OptionalCheckpoint))
                 }
@@ -69,6 +74,12 @@ fn revocation_risk(loss: &RecordsLoss, ca: &CertificateAuthority) -> Option<Rebu
         .then(|| RebuildRisk::LostRevocations { until: until.to_string() })
 }
 
+fn lost_data_risk(lost_at: i64, position: &StatePosition, now: Timestamp) -> Option<RebuildRisk> {
+    let time = Timestamp::from_second(lost_at).ok()?;
+    (position.restored_at == 0 && now.duration_since(time) < LOST_DATA_REPORT_TIME)
+        .then(|| RebuildRisk::LostData { time: time.to_string() })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -87,5 +98,16 @@ mod tests {
             &at(5),
         );
         assert!(matches!(risk, Some(RebuildRisk::UnsavedRecords { .. })));
+    }
+
+    #[test]
+    fn lost_data_is_reported_for_a_week_or_until_a_restore() {
+        let risk = |restored_at, days: i64| {
+            let position = StatePosition { restored_at, ..StatePosition::default() };
+            lost_data_risk(0, &position, Timestamp::from_second(days * 86_400).unwrap())
+        };
+        let time = "1970-01-01T00:00:00Z".to_owned();
+        assert_eq!(risk(0, 6), Some(RebuildRisk::LostData { time }));
+        assert_eq!((risk(0, 7), risk(9, 1)), (None, None));
     }
 }

@@ -7,7 +7,10 @@ use http::StatusCode;
 use lictor_api::{
     client::{Answer, Client, ClientError, escape},
     error::chain,
-    types::config_entry::{BOUND_API_GATEWAY, ConfigEntry, kinds},
+    types::{
+        config_entry::{BOUND_API_GATEWAY, ConfigEntry, kinds},
+        managed_entry::{KEEP_OWNER, OWNER_PARAMETER},
+    },
 };
 
 use self::steps::Step;
@@ -131,11 +134,12 @@ async fn run_steps(client: &Client, steps: &[Step]) -> Vec<Outcome> {
 }
 
 async fn send(client: &Client, step: &Step) -> Result<Answer, ClientError> {
+    let query = [(OWNER_PARAMETER, KEEP_OWNER)];
     match &step.entry {
-        Some(entry) => client.put_json("/v1/config", &[], entry).await,
+        Some(entry) => client.put_json("/v1/config", &query, entry).await,
         None => {
             let path = format!("/v1/config/{}/{}", escape(&step.kind), escape(&step.name));
-            client.delete(&path, &[]).await
+            client.delete(&path, &query).await
         }
     }
 }

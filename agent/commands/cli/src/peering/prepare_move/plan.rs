@@ -90,7 +90,7 @@ fn find_changes(
     for change in changes.iter().filter(|it| it.document["Meta"]["external-source"] == "kubernetes")
     {
         warnings.push(format!(
-            "a custom resource manages {} in the {} cluster, and can undo a write. Change the \
+            "a custom resource manages {} in the {} cluster, and a write is refused. Change the \
              resource instead.",
             change.title, cluster.role
         ));

@@ -41,6 +41,7 @@ use serde_json::json;
 use super::super::{
     Context, HttpError, Request, Response,
     config_entry::{enforce_rules, validate_change},
+    managed_entry::{Change, respect_owner, with_owner_warning},
     write_warning::with_warning,
 };
 use super::sample_request::sample_request;
@@ -85,7 +86,7 @@ pub(crate) async fn create(cx: Context, request: Request) -> Result<Response, Ht
     }
     let id = uuid::Uuid::new_v4().to_string();
     let response = Response::json(&json!({ "ID": id }))?;
-    upsert(&cx, Intention { id, ..wanted }, response).await
+    upsert(&cx, &request, Intention { id, ..wanted }, response).await
 }
 
 /// `GET /v1/connect/intentions/exact?source=&destination=`.
@@ -108,14 +109,13 @@ pub(crate) async fn put_exact(cx: Context, request: Request) -> Result<Response,
     let source_name = with_peer(&wanted.source_peer, source);
     let wanted = Intention { source_name, destination_name: destination, ..wanted };
     let response = Response::json(&true)?;
-    upsert(&cx, wanted, response).await
+    upsert(&cx, &request, wanted, response).await
 }
 
 /// `DELETE /v1/connect/intentions/exact?source=&destination=`.
 pub(crate) async fn delete_exact(cx: Context, request: Request) -> Result<Response, HttpError> {
     let (source, destination) = source_and_destination(&cx, &request)?;
-    delete(&cx, &source, &destination).await?;
-    Response::json(&true)
+    delete(&cx, &request, &source, &destination).await
 }
 
 /// `GET /v1/connect/intentions/match?by=&name=`: returns the intentions that match each name.
@@ -227,14 +227,13 @@ pub(crate) async fn put_by_id(cx: Context, request: Request) -> Result<Response,
     }
     // The upsert also removes the previous intention with this ID.
     let response = Response::json(&json!({ "ID": id }))?;
-    upsert(&cx, Intention { id: id.to_owned(), ..wanted }, response).await
+    upsert(&cx, &request, Intention { id: id.to_owned(), ..wanted }, response).await
 }
 
 /// `DELETE /v1/connect/intentions/:id`.
 pub(crate) async fn delete_by_id(cx: Context, request: Request) -> Result<Response, HttpError> {
     let old = require_intention(&cx, intention_id_in_path(&request)?).await?;
-    delete(&cx, &old.source(), &fold(&old.destination_name)).await?;
-    Response::json(&true)
+    delete(&cx, &request, &old.source(), &fold(&old.destination_name)).await
 }
 
 /// Runs a possibly blocking read that waits for changes to intentions.
@@ -291,6 +290,7 @@ fn decode(cx: &Context, request: &Request) -> Result<Intention, HttpError> {
 /// Validates and writes one intention. Returns `response`, with a warning about likely mistakes.
 async fn upsert(
     cx: &Context,
+    request: &Request,
     wanted: Intention,
     response: Response,
 ) -> Result<Response, HttpError> {
@@ -330,8 +330,13 @@ async fn upsert(
     if is_l7 {
         command = validate_change(cx, command).await?;
     }
-    cx.propose(command).await?;
-    Ok(with_warning(cx, response, ConfigEntry::ServiceIntentions(entry)).await)
+    let Change { command, warning } = respect_owner(cx, request, command).await?;
+    // Only a release has a condition.
+    if !cx.propose(command).await? {
+        let text = "the operator has changed the entry in the meantime: try again";
+        return Err(HttpError::ManagedEntry(text.to_owned()));
+    }
+    Ok(with_warning(cx, response, ConfigEntry::ServiceIntentions(entry), warning).await)
 }
 
 /// Rejects a JWT requirement that differs from the stored one, because it applies to all sources of
@@ -350,15 +355,22 @@ async fn require_unchanged_jwt(
     Err(InvalidEntry::Rule(problem.to_owned()).into())
 }
 
-async fn delete(cx: &Context, source: &str, destination: &str) -> Result<(), HttpError> {
+async fn delete(
+    cx: &Context,
+    request: &Request,
+    source: &str,
+    destination: &str,
+) -> Result<Response, HttpError> {
     cx.authorize(&Access::Intention { destination, write: true })?;
     let command = IntentionCommand::Delete {
         destination: fold(destination).into(),
         source: fold(source).into(),
     };
     let command = Command::Intention(Box::new(command));
-    match cx.propose(enforce_rules(cx, SERVICE_INTENTIONS, destination, command).await?).await? {
-        true => Ok(()),
+    let command = enforce_rules(cx, SERVICE_INTENTIONS, destination, command).await?;
+    let Change { command, warning } = respect_owner(cx, request, command).await?;
+    match cx.propose(command).await? {
+        true => Ok(with_owner_warning(Response::json(&true)?, warning)),
         false => Err(HttpError::NoIntention),
     }
 }

@@ -65,7 +65,13 @@ pub(crate) async fn suggest(cx: Context, request: Request) -> Result<Response, H
     pool::run(|| {
         let (observation, mut pairs) = readable_pairs(&state, viewer.as_ref(), scope);
         let wanted = Pattern::parse(&destination);
-        pairs.retain(|pair| wanted.matches(pair.destination));
+        // A namespace with plain names owns its services, but they lack its suffix.
+        let is_owned = |service: &str| {
+            wanted
+                .namespace()
+                .is_some_and(|namespace| state.claims.owner(service) == Some(namespace))
+        };
+        pairs.retain(|pair| wanted.matches(pair.destination) || is_owned(pair.destination));
         let is_filtered = observation.is_filtered;
         let suggestion = suggest_intentions(&state, &pairs, &policies, include_denied);
         let response = Response::json(&Suggestion { observation, ..suggestion });

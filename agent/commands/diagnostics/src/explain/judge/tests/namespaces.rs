@@ -124,7 +124,9 @@ fn resource_advice_has_short_names_and_namespaces() {
         );
         assert_eq!(denial(facts_for(source, destination), &list).mend, expected);
     }
-    assert!(denial(facts_for("web", "cart"), &list).mend.ends_with("serviceintentions -A"));
+    let mend = denial(facts_for("web", "cart"), &list).mend;
+    assert!(mend.ends_with("kubectl -n shop get serviceintentions"), "{mend}");
+    assert!(denial(facts_for("web", "vm"), &list).mend.ends_with("serviceintentions -A"));
 }
 
 #[test]
