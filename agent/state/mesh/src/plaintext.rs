@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use lictor_api::{
-    contract::META_K8S_CLUSTER,
+    contract::{META_K8S_CLUSTER, POD_METRICS_PORT},
     names::fold,
     traffic::v1::AddressName,
     types::{
@@ -72,7 +72,7 @@ impl AddressIndex {
             return Some(AddressName { name: name.clone(), requires_mtls: true });
         }
         let name = self.services.get(&(address, port)).or_else(|| {
-            let proxies = self.pods.get(&address)?;
+            let proxies = self.pods.get(&address).filter(|all| !is_metrics_port(all, port))?;
             let owner = proxies.iter().find(|it| it.proxy.local_service_port == port);
             Some(&owner.or(proxies.first())?.proxy.destination_service_name)
         });
@@ -84,6 +84,16 @@ impl AddressIndex {
             && state.catalog.connect_instances(name).any(|it| is_transparent(it.service));
         Some(AddressName { name: name.clone(), requires_mtls })
     }
+}
+
+/// Returns whether `port` is open by design and leads to no application, like the sidecar's metrics
+/// port. A call to it bypasses no intention.
+fn is_metrics_port(proxies: &[Arc<NodeService>], port: u16) -> bool {
+    proxies.first().and_then(|proxy| PodSettings::of(proxy)).is_some_and(|pod| {
+        pod.auxiliary_ports.contains(&port)
+            && !pod.own_ports.contains(&port)
+            && (port == POD_METRICS_PORT || !pod.service_ports.contains(&port))
+    })
 }
 
 /// Intentions name the pods of a Service. If their names differ, the Service's own name wins.

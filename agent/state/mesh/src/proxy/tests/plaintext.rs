@@ -49,11 +49,20 @@ fn pods_of_a_workload_share_a_name() {
 /// Registers a pod at `10.1.0.LAST` with the ports 8080 and 9090. Port 9090 bypasses its sidecar.
 fn register_pod(state: &mut State, service: &str, last: u8) {
     let mut proxy = pod_proxy(service, &format!("10.1.0.{last}"));
-    let settings = json!({"own_ports": [8080, 9090], "auxiliary_ports": [9090],
+    let settings = json!({"own_ports": [8080, 9090], "auxiliary_ports": [9090, 20200],
         "second_address": format!("fd00::{last}")});
     proxy.proxy.local_service_port = 0;
     proxy.proxy.config.insert("lictor_pod".to_owned(), settings);
     fixtures::register_instance(state, json!(proxy), "critical");
+}
+
+#[test]
+fn scrape_of_a_sidecar_is_no_call_to_its_service() {
+    let mut state = State::default();
+    register_pod(&mut state, "api", 1);
+    let index = AddressIndex::new(&state, "east");
+    let is_call = |port| index.destination(&state, [10, 1, 0, 1].into(), port).is_some();
+    assert_eq!([8080, 9090, 20200].map(is_call), [true, true, false]);
 }
 
 fn protected_in_east(state: &State) -> Vec<String> {
