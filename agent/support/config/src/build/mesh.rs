@@ -39,7 +39,7 @@ pub(super) fn connect(
     Ok(Connect {
         enabled,
         allows_peering: source.peering.enabled.unwrap_or(true),
-        ca_encryption_key_file: config.ca_encryption_key_file.as_ref().map(PathBuf::from),
+        ca_encryption_key_file: encryption_key_file(source),
         ca: ca.with_written(written),
         default_allow,
         is_default_explicit: source
@@ -85,6 +85,17 @@ pub(super) fn with_secondary_ca_warnings(mut config: RuntimeConfig) -> RuntimeCo
         ));
     }
     config
+}
+
+/// Returns the key file for the stored data. An unreadable optional file counts as present, so that
+/// the server fails instead of storing plaintext.
+fn encryption_key_file(source: &Source) -> Option<PathBuf> {
+    let optional = || {
+        let path =
+            PathBuf::from(source.kubernetes.as_ref()?.optional_encryption_key_file.as_ref()?);
+        path.try_exists().unwrap_or(true).then_some(path)
+    };
+    source.connect.ca_encryption_key_file.as_ref().map(PathBuf::from).or_else(optional)
 }
 
 fn entries(given: &[Map<String, Value>]) -> Result<Vec<ConfigEntry>, ConfigError> {

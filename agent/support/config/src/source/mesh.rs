@@ -233,6 +233,11 @@ section! {
         ca_backup_secret: Option<String> {
             default: "none", bounds: "a Secret's name", reload: Restart, example: r#""lictor-ca-backup""#
         },
+        /// A key file that takes the place of `connect.ca_encryption_key_file` if it exists at startup.
+        /// With it, the chart's servers still read their data after a rollback from the strict profile.
+        optional_encryption_key_file: Option<String> {
+            default: "none", bounds: "a path", reload: Restart, example: r#""/etc/lictor-encryption/keys""#
+        },
         /// Makes a starting server withhold configuration from all proxies until the operator, its
         /// checkpoint or another server confirms the data. Otherwise, proxies on VMs can follow lost or
         /// older data. The chart's `kubernetes.json` turns this on.

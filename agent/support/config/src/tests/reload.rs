@@ -5,10 +5,14 @@ use super::{
     *,
 };
 
-/// Keys with no observable effect. `ca_provider` needs other keys to change, and
-/// `verify_server_hostname` applies only to server RPC.
-const UNOBSERVABLE_KEYS: [&str; 3] =
-    ["connect.ca_provider", "tls.https.verify_server_hostname", "tls.grpc.verify_server_hostname"];
+/// Keys with no observable effect. `ca_provider` needs other keys to change,
+/// `optional_encryption_key_file` needs its file, and `verify_server_hostname` applies only to server RPC.
+const UNOBSERVABLE_KEYS: [&str; 4] = [
+    "connect.ca_provider",
+    "kubernetes.optional_encryption_key_file",
+    "tls.https.verify_server_hostname",
+    "tls.grpc.verify_server_hostname",
+];
 
 /// Reloadable keys that are reported along with the key that they depend on.
 const DEPENDENT: [&str; 4] = [
@@ -39,6 +43,18 @@ fn every_setting_has_effect_and_reloads_as_documented() {
         assert_eq!(format!("{config:?}"), format!("{expected:?}"), "{key}");
         assert_eq!(plan_reload(&config, new).restart_required, keys, "second reload of {key}");
     }
+}
+
+#[test]
+fn optional_key_file_applies_only_if_it_exists() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("keys");
+    let mut document = full();
+    document["connect"].as_object_mut().unwrap().remove("ca_encryption_key_file");
+    document["kubernetes"]["optional_encryption_key_file"] = path.to_str().into();
+    assert_eq!(built(&document).unwrap().connect.ca_encryption_key_file, None);
+    std::fs::write(&path, "").unwrap();
+    assert_eq!(built(&document).unwrap().connect.ca_encryption_key_file, Some(path));
 }
 
 /// Returns two configurations that differ in the key `row`: one without and one with the key, or
