@@ -113,6 +113,8 @@ async fn wait_for_startup(
     namespaces: &Namespaces,
 ) -> Arc<Config> {
     release::wait_until_oldest_release(client, config, readiness).await;
+    let context = Context::new(client.clone(), Arc::clone(config), ());
+    server_keys::create_encryption_key_early(&context).await;
     if namespaces.wait_until_ready().await.is_err() {
         // The watch has stopped, so the operator is shutting down.
         std::future::pending::<()>().await;

@@ -22,7 +22,7 @@ use self::{
     chains::Chains,
     rebuild::{KeptNames, Progress},
 };
-use crate::{catalog::exposure::PodExposures, servers::fence::Fence};
+use crate::{catalog::exposure::PodExposures, servers::fence::Fence, watch::cache::Key};
 
 /// The API server's limit for an Event note.
 const MAX_NOTE_BYTES: usize = 1024;
@@ -74,6 +74,10 @@ pub struct Context<S> {
     /// For each registered pod, the ports that accept traffic without mTLS and the Services that
     /// select the pod.
     pub pod_exposures: watch::Sender<PodExposures>,
+    /// The Services that lead to a ready pod without a sidecar. `None` until they are known.
+    pub unprotected_services: watch::Sender<Option<BTreeSet<Key>>>,
+    /// The index of the servers' last change to claims or config entries, by any client.
+    pub policy_index: watch::Sender<u64>,
     /// The warning for each router and splitter that a route on a Service overrides.
     pub overridden_entries: watch::Sender<BTreeMap<OverriddenEntry, String>>,
     /// Shares the current intentions with the webhook.
@@ -104,6 +108,8 @@ impl<S> Context<S> {
             protocols: watch::Sender::new(None),
             chain_only_services: watch::Sender::new(BTreeSet::new()),
             pod_exposures: watch::Sender::new(PodExposures::default()),
+            unprotected_services: watch::Sender::new(None),
+            policy_index: watch::Sender::default(),
             overridden_entries: watch::Sender::default(),
             intentions: Arc::default(),
             has_former_entries: AtomicBool::new(true),

@@ -51,7 +51,7 @@ fn count_failure(controller: &'static str) {
 }
 
 /// Returns the continue token of a list's next page, if any.
-fn next_page_token<T: Clone>(page: &ObjectList<T>) -> Option<String> {
+pub(crate) fn next_page_token<T: Clone>(page: &ObjectList<T>) -> Option<String> {
     page.metadata.continue_.clone().filter(|token| !token.is_empty())
 }
 

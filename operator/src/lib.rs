@@ -16,7 +16,7 @@
 //! ```
 //!
 //! Modules are listed by layer, highest first. A module imports only from its own and lower layers,
-//! and only `main` imports [`app`] and [`check`]. [`catalog`] and [`corefile`] are pure too.
+//! and only `main` imports [`app`] and [`check`]. [`catalog`] is pure too.
 //!
 //! A module's path is the target of its log lines. Moving a module that logs changes the output,
 //! and the filters that match it.
@@ -45,9 +45,8 @@ pub mod context;
 pub mod health;
 pub mod servers;
 
-// The desired state of the catalog and of cluster DNS.
+// The desired state of the catalog.
 pub mod catalog;
-pub mod corefile;
 
 // Utilities.
 pub mod authority;

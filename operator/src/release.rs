@@ -9,7 +9,7 @@ use std::time::Duration;
 use k8s_openapi::{
     api::{
         admissionregistration::v1::MutatingWebhookConfiguration,
-        apps::v1::{Deployment, StatefulSet},
+        apps::v1::{DaemonSet, Deployment, StatefulSet},
         coordination::v1::Lease,
         core::v1::{ConfigMap, Namespace, Secret, Service, ServiceAccount},
         rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding},
@@ -137,13 +137,22 @@ pub fn server_keys(config: &Config) -> NamedObject {
     NamedObject::new::<Secret>(Some(&config.namespace), config.server_keys())
 }
 
-/// Returns the objects that the operator creates for itself.
-pub fn own_objects(config: &Config) -> [NamedObject; 2] {
+/// Returns the objects that the operator creates for itself, and those of the CNI plugin.
+///
+/// The plugin can be in another namespace. It gets no owner reference, because the permission to
+/// patch its DaemonSet would give the operator root on every node.
+pub fn own_objects(config: &Config) -> Vec<NamedObject> {
     let namespace = Some(config.namespace.as_str());
-    [
+    let mut objects = vec![
         NamedObject::new::<Secret>(namespace, config.webhook_secret()),
         NamedObject::new::<Lease>(namespace, config.lease_name()),
-    ]
+    ];
+    if let namespace @ Some(_) = config.cni_namespace.as_deref() {
+        let name = format!("{}-cni", config.fullname);
+        objects.push(NamedObject::new::<DaemonSet>(namespace, name.clone()));
+        objects.push(NamedObject::new::<ServiceAccount>(namespace, name));
+    }
+    objects
 }
 
 /// Returns one of the release's ClusterRoles and its binding.
@@ -366,6 +375,10 @@ pub async fn set_owner_references(client: &Client, config: &Config) -> Result<()
     let of_gateways = cluster_role(config, "cleanup-gateways");
     of_last.extend(of_gateways.clone());
     objects.extend(cluster_role(config, "operator"));
+    // The roles that Kubernetes aggregates have no bindings.
+    objects.extend(
+        ["view", "edit"].map(|component| cluster_role(config, component)).map(|[role, _]| role),
+    );
     let of_servers = if config.servers.external { &mut of_last } else { &mut objects };
     of_servers.extend(cluster_role(config, "server"));
     objects.extend(

@@ -1,8 +1,8 @@
 //! Fuzz targets for Kubernetes input: annotations, probes, the Corefile and application metrics.
 
 use lictor_injection::probes::{self, RelaySettings};
-use lictor_operator::corefile::{self, Forward, Texts};
 use lictor_operator_base::annotations::{self, Pairs};
+use lictor_operator_base::corefile::{self, Forward, Texts};
 use serde_json::json;
 
 const ANNOTATION_NAME: &str = "connect-service";

@@ -8,6 +8,8 @@ metadata:
 spec:
   group: lictor.dev
   names:
+    categories:
+    - lictor
     kind: GatewayAccessPolicy
     listKind: GatewayAccessPolicyList
     plural: gatewayaccesspolicies

@@ -6,6 +6,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: PeeringDialer
     listKind: PeeringDialerList
     plural: peeringdialers

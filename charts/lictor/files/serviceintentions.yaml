@@ -6,6 +6,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ServiceIntentions
     listKind: ServiceIntentionsList
     plural: serviceintentions
@@ -26,9 +28,17 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
+      type: string
+    - description: The protected service
+      jsonPath: .spec.destination.name
+      name: Destination
       type: string
     name: v1alpha1
     schema:
@@ -283,10 +293,10 @@ spec:
             - sources
             type: object
           status:
-            description: Sync status of the object.
+            description: Sync status of the intentions.
             properties:
               conditions:
-                description: '`Synced` reports whether the servers store the object. `Effective` reports whether all of its fields are applied.'
+                description: '`Synced` reports whether the servers store the object. `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -315,6 +325,13 @@ spec:
                       type: string
                   type: object
                 maxItems: 64
+                type: array
+              emergencyDenies:
+                description: Sources that `lictor intention create -deny` has denied, whatever this object says.
+                items:
+                  maxLength: 4096
+                  type: string
+                maxItems: 100000
                 type: array
               lastSyncedTime:
                 description: Time of the last successful sync, in RFC 3339 format.

@@ -6,6 +6,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: TerminatingGateway
     listKind: TerminatingGatewayList
     plural: terminatinggateways
@@ -26,9 +28,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -91,7 +97,7 @@ spec:
             description: Sync status of the object.
             properties:
               conditions:
-                description: '`Synced` reports whether the servers store the object. `Effective` reports whether all of its fields are applied.'
+                description: '`Synced` reports whether the servers store the object. `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:

@@ -75,8 +75,8 @@ pub struct Config {
     pub log_level: String,
     /// Whether to log one JSON object per line.
     pub log_json: bool,
-    /// Whether a rebuild also waits if the servers' data is from an installation without records here.
-    pub require_security_records: bool,
+    /// Namespace of the CNI plugin's DaemonSet, if the release has one.
+    pub cni_namespace: Option<String>,
     pub inject: Inject,
     pub sidecar: Sidecar,
     pub dns: Dns,

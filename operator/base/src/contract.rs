@@ -6,6 +6,7 @@
 //! [`crate::annotations::table`]. Most annotations that affect only the sidecar container are named
 //! in `lictor-injection`.
 
+pub use lictor_api::contract::META_EXTERNAL_SOURCE;
 use lictor_api::contract::{
     LICTOR_PREFIX, META_K8S_CLUSTER, META_K8S_NAMESPACE, META_K8S_SERVICE_NAME, META_MANAGED_BY,
     META_POD_NAME, META_POD_UID, OPERATOR, POD_ADMIN_PORT, POD_PROXY_PORT,
@@ -202,9 +203,6 @@ pub const STUB_DOMAIN: &str = "lictor.dev/stub-domain";
 
 /// Annotation that lets a custom resource adopt an existing config entry when set to `true`.
 pub const MIGRATE_ENTRY: &str = "migrate-entry";
-/// Config entry metadata key that names the system that created the entry. Consul on Kubernetes
-/// uses the same key.
-pub const META_EXTERNAL_SOURCE: &str = "external-source";
 /// Value of [`META_EXTERNAL_SOURCE`].
 pub const KUBERNETES: &str = "kubernetes";
 /// Metadata key on a service instance created from a Registration resource. The value is the

@@ -222,7 +222,7 @@ pub(crate) fn definition() -> Value {
             "group": OWN_GROUP,
             "names": {
                 "kind": "GatewayAccessPolicy", "listKind": "GatewayAccessPolicyList",
-                "plural": PLURAL, "singular": "gatewayaccesspolicy",
+                "plural": PLURAL, "singular": "gatewayaccesspolicy", "categories": [crate::CATEGORY],
             },
             "scope": "Namespaced",
             "versions": [{

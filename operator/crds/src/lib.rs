@@ -44,6 +44,8 @@ use serde_json::{Value, json};
 const GROUP: &str = "consul.hashicorp.com";
 /// API version of all kinds.
 const VERSION: &str = "v1alpha1";
+/// The category of all CRDs, with which `kubectl get lictor` lists their objects.
+const CATEGORY: &str = "lictor";
 /// Placeholder config entry kind for the Registration resource. A Registration creates a catalog
 /// service instance instead of a config entry.
 pub const REGISTRATION: &str = "registration";
@@ -178,8 +180,10 @@ impl Kind {
         let spec = self.spec();
         let (status, columns) = if self.is_peering() {
             (schema::generate_schema::<schema::PeeringStatus>(), peering::printer_columns())
+        } else if self.entry == SERVICE_INTENTIONS {
+            (schema::generate_schema::<schema::IntentionsStatus>(), schema::printer_columns(true))
         } else {
-            (schema::generate_schema::<schema::Status>(), schema::printer_columns())
+            (schema::generate_schema::<schema::Status>(), schema::printer_columns(false))
         };
         let mut object = json!({
             "description": spec["description"],
@@ -198,7 +202,7 @@ impl Kind {
         let singular = self.name.to_lowercase();
         let mut names = json!({
             "kind": self.name, "listKind": format!("{}List", self.name),
-            "plural": self.plural, "singular": singular,
+            "plural": self.plural, "singular": singular, "categories": [CATEGORY],
         });
         if self.entry != singular {
             names["shortNames"] = json!([self.entry]);

@@ -48,25 +48,34 @@ fn normalize(schema: &mut Schema) {
     fields.entry(bound).or_insert(most.into());
 }
 
-/// Returns the columns of `kubectl get`.
-pub(super) fn printer_columns() -> Value {
-    json!([
-        {
+/// Returns the columns of `kubectl get`. `has_destination` is true for intentions.
+pub(super) fn printer_columns(has_destination: bool) -> Value {
+    let destination = json!({
+        "name": "Destination", "type": "string", "description": "The protected service",
+        "jsonPath": ".spec.destination.name",
+    });
+    let reason = json!({
+        "name": "Reason", "type": "string", "description": "Why the object is not effective",
+        "jsonPath": ".status.conditions[?(@.status==\"False\")].reason",
+    });
+    let common = [
+        json!({
             "name": "Synced", "type": "string",
             "description": "Whether the servers store the object",
             "jsonPath": ".status.conditions[?(@.type==\"Synced\")].status",
-        },
-        {
+        }),
+        json!({
             "name": "Last Synced", "type": "date",
             "description": "Time of the last successful sync",
             "jsonPath": ".status.lastSyncedTime",
-        },
-        {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"},
-        {
-            "name": "Effective", "type": "string", "description": "Whether all fields are applied",
+        }),
+        json!({"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}),
+        json!({
+            "name": "Effective", "type": "string", "description": "Whether the object is enforced",
             "jsonPath": ".status.conditions[?(@.type==\"Effective\")].status",
-        },
-    ])
+        }),
+    ];
+    common.into_iter().chain([reason]).chain(has_destination.then_some(destination)).collect()
 }
 
 // === status ===
@@ -75,11 +84,22 @@ pub(super) fn printer_columns() -> Value {
 #[derive(JsonSchema)]
 #[schemars(rename_all = "camelCase")]
 pub struct Status {
-    /// `Synced` reports whether the servers store the object. `Effective` reports whether all of
-    /// its fields are applied.
+    /// `Synced` reports whether the servers store the object. `Effective` reports whether it is
+    /// enforced.
     pub conditions: Option<Vec<Condition>>,
     /// Time of the last successful sync, in RFC 3339 format.
     pub last_synced_time: Option<String>,
+}
+
+/// Sync status of the intentions.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase")]
+pub struct IntentionsStatus {
+    #[schemars(flatten)]
+    pub sync: Status,
+    /// Sources that `lictor intention create -deny` has denied, whatever this object says.
+    #[schemars(length(max = 100_000))]
+    pub emergency_denies: Option<Vec<String>>,
 }
 
 /// Status of the object and its peering.

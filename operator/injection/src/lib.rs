@@ -8,6 +8,7 @@
 
 pub mod gateway;
 pub mod intentions;
+pub mod limits;
 pub mod mutate;
 pub mod namespace;
 pub mod probes;

@@ -7,6 +7,9 @@ use lictor_operator_base::{
     contract::{INJECT, TRANSPARENT_PROXY},
 };
 
+/// Namespace label with the Pod Security level that the API server enforces.
+const POD_SECURITY_LABEL: &str = "pod-security.kubernetes.io/enforce";
+
 /// Returns whether a namespace may have qualified names. In an administrators' namespace, the
 /// destination `*` must keep meaning the whole mesh.
 pub fn can_be_qualified(name: &str, config: &Config) -> bool {
@@ -35,6 +38,12 @@ impl NamespaceLabels {
 
     pub fn is_transparent(&self) -> Result<Option<bool>, InvalidValue> {
         self.boolean(TRANSPARENT_PROXY)
+    }
+
+    /// Returns the enforced Pod Security level, if it forbids a container with `NET_ADMIN`.
+    pub fn restrictive_pod_security(&self) -> Option<&str> {
+        let level = self.labels.get(POD_SECURITY_LABEL).map(String::as_str);
+        level.filter(|level| *level != "privileged")
     }
 
     /// Returns whether the label or the chart requests qualified names. The namespace may still

@@ -87,7 +87,7 @@ fn apply_annotated_quantities(
     Ok(given)
 }
 
-fn quantity_value(quantity: &Value) -> Option<f64> {
+pub(crate) fn quantity_value(quantity: &Value) -> Option<f64> {
     quantity.as_f64().or_else(|| quantity::parse(quantity.as_str()?))
 }
 

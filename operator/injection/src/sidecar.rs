@@ -15,9 +15,9 @@ use lictor_api::{
         ENV_GRACEFUL_SHUTDOWN_PATH, ENV_GRACEFUL_STARTUP_PATH, ENV_HIDE_CALLER_ADDRESS,
         ENV_HOOK_SOURCES, ENV_IGNORE_CONSUL_ANNOTATIONS, ENV_LIFECYCLE, ENV_LOG_JSON,
         ENV_LOG_LEVEL, ENV_METRICS, ENV_METRICS_MERGE, ENV_METRICS_PATH, ENV_NODE_IP,
-        ENV_OPTIONAL_IDENTITY, ENV_POD_UID, ENV_POST_QUANTUM, ENV_READY, ENV_SERVER_NAME,
-        ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT, POD_FILES, POD_STATE,
-        REDIRECTED_PORT, REDIRECTING_USER,
+        ENV_OPTIONAL_IDENTITY, ENV_POD_UID, ENV_POST_QUANTUM, ENV_PROBE_WAIT, ENV_READY,
+        ENV_SERVER_NAME, ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT, POD_FILES,
+        POD_STATE, REDIRECTED_PORT, REDIRECTING_USER,
     },
     pod_relay::HookSource,
     proxy_config::Place,
@@ -35,6 +35,7 @@ use lictor_operator_base::{
 use serde_json::{Value, json};
 
 use crate::{
+    limits::{self, Constraint},
     probes::{self, MAX_RELAYS, RelaySettings},
     prometheus, resources,
     scraping::{self, ScrapeDecision, Status},
@@ -48,6 +49,8 @@ const UNSPECIFIED_ADDRESS: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 /// Default kubelet timeout for the sidecar's probes. It is longer than the probe command's own
 /// two-second timeout.
 const PROBE_TIMEOUT_SECONDS: u32 = 3;
+/// Time for which one run of the startup probe waits for the sidecar.
+const PROBE_WAIT_SECONDS: u32 = 10;
 /// Period of the optional readiness and liveness probes.
 const PROBE_PERIOD_SECONDS: u32 = 10;
 /// Maximum value of an annotation that gives a duration in seconds. Values above one day are
@@ -55,6 +58,8 @@ const PROBE_PERIOD_SECONDS: u32 = 10;
 const MAX_SECONDS: u32 = 86_400;
 const CALLER_ADDRESS_ANNOTATION: &str = "transparent-proxy-caller-address";
 const HOOK_SOURCES_ANNOTATION: &str = "hook-sources";
+const PROBE_TIMEOUT_ANNOTATION: &str = "sidecar-probe-check-timeout-seconds";
+const PROBE_THRESHOLD_ANNOTATION: &str = "sidecar-probe-failure-threshold";
 const GRACE_PERIOD_ANNOTATION: &str = "sidecar-proxy-lifecycle-shutdown-grace-period-seconds";
 
 /// Inputs to injection other than the pod and the chart's settings.
@@ -66,6 +71,10 @@ pub struct AdmissionContext<'a> {
     pub is_default: bool,
     /// The namespace's `transparent-proxy` label, if set.
     pub is_transparent: Option<bool>,
+    /// The namespace's Pod Security level, if it forbids a container with `NET_ADMIN`.
+    pub restrictive_pod_security: Option<&'a str>,
+    /// The rules of the namespace's LimitRanges and ResourceQuotas.
+    pub constraints: &'a [Constraint],
     /// A random text that authorizes kubelet's calls of the pod's hooks.
     pub hook_token: &'a str,
 }
@@ -87,6 +96,16 @@ pub struct Sidecar {
     pub(crate) unprivileged_port_start: Option<u16>,
     /// Warnings for the user who creates the pod.
     pub(crate) warnings: Vec<String>,
+}
+
+impl Sidecar {
+    /// Returns warnings if `count` copies of `pod` fit `constraints` only without this sidecar.
+    pub fn room_warnings(&self, pod: &Pod, count: u32, constraints: &[Constraint]) -> Vec<String> {
+        let spec = pod.spec.as_ref().filter(|spec| spec.resources.is_none());
+        let resources = &self.container["resources"];
+        spec.map(|spec| limits::room_warnings(spec, resources, count, constraints))
+            .unwrap_or_default()
+    }
 }
 
 /// Builds the sidecar for `pod`. Fails on the first invalid annotation or port conflict.
@@ -129,7 +148,8 @@ pub fn sidecar(
     warnings.extend(setting_warnings(pod, upstreams, &settings));
     warnings.extend(check_hook_sources(pod, &settings, takes_probes)?);
 
-    let mut env = Vec::new();
+    let probe_wait = probe_wait_seconds(pairs, &settings, has_http_probes);
+    let mut env = Vec::from_iter(probe_wait.map(|seconds| (ENV_PROBE_WAIT, seconds.to_string())));
     env.extend(merged.map(|(port, path)| {
         (ENV_METRICS_MERGE, format!("http://{}:{port}{path}", Ipv4Addr::LOCALHOST))
     }));
@@ -151,10 +171,10 @@ pub fn sidecar(
         "env": container_env(context.servers, &settings, config, env),
         "ports": prometheus::ports(&settings.metrics),
         "volumeMounts": volume_mounts(),
-        "resources": resources::resources(pairs, &settings.resources, spec)?,
+        "resources": fitted_resources(pod, &settings, context)?,
         "securityContext": security_context(settings.run_as_user, spec),
     });
-    for (field, probe) in sidecar_probes(pairs, &settings, has_http_probes)? {
+    for (field, probe) in sidecar_probes(pairs, &settings, has_http_probes, probe_wait)? {
         container[field] = probe;
     }
     if !settings.image_pull_policy.is_empty() {
@@ -176,6 +196,20 @@ pub fn sidecar(
         unprivileged_port_start,
         warnings,
     })
+}
+
+/// Returns the sidecar's `resources`. Pod-level resources satisfy a namespace's rules by themselves.
+fn fitted_resources(
+    pod: &Pod,
+    settings: &config::Sidecar,
+    context: AdmissionContext<'_>,
+) -> Result<Value, InjectionError> {
+    let (pairs, spec) = (pod.annotations(), pod.spec.as_ref());
+    let mut resources = resources::resources(pairs, &settings.resources, spec)?;
+    if spec.is_none_or(|spec| spec.resources.is_none()) {
+        limits::fit(&mut resources, pairs, context.constraints)?;
+    }
+    Ok(resources)
 }
 
 /// Enables metrics merging in `settings` if the transparent proxy blocks the port that Prometheus
@@ -215,13 +249,18 @@ fn effective_settings(
     upstreams: &[Upstream],
     chart: &config::Sidecar,
     context: AdmissionContext<'_>,
-) -> Result<config::Sidecar, InvalidValue> {
+) -> Result<config::Sidecar, InjectionError> {
     let pairs = pod.annotations();
     let mut settings = apply_annotations(pairs, chart)?;
     let wanted = annotations::boolean(pairs, TRANSPARENT_PROXY)?;
     let is_transparent = &mut settings.transparent_proxy.enabled;
     override_setting(is_transparent, wanted.or(context.is_transparent));
     if *is_transparent {
+        if let Some(level) =
+            context.restrictive_pod_security.filter(|_| !chart.transparent_proxy.cni)
+        {
+            return Err(InjectionError::PodSecurity(level.to_owned()));
+        }
         settings.run_as_user = Some(REDIRECTING_USER);
     } else if may_stay_unnamed(pod, upstreams, context) {
         // Without a name, the sidecar never becomes ready. A transparent pod must still wait for
@@ -461,6 +500,21 @@ pub(super) fn container_env(
     of_pod.chain(given.map(|(name, value)| json!({"name": name, "value": value}))).collect()
 }
 
+/// Returns how long each run of the startup probe waits for the sidecar. Returns `None` if the pod
+/// has other probes for the sidecar, or sets the probe's limits itself.
+fn probe_wait_seconds(
+    pairs: &Pairs,
+    sidecar: &config::Sidecar,
+    has_http_probes: bool,
+) -> Option<u32> {
+    let is_tuned = [PROBE_TIMEOUT_ANNOTATION, PROBE_THRESHOLD_ANNOTATION]
+        .iter()
+        .any(|name| annotations::get(pairs, name).is_some());
+    let wait = sidecar.startup_failure_seconds.min(PROBE_WAIT_SECONDS);
+    (wait > 0 && !is_tuned && !has_http_probes && sidecar.liveness_failure_seconds == 0)
+        .then_some(wait)
+}
+
 /// Returns the sidecar's own probes, by field name.
 ///
 /// By default there is only a startup probe. The sidecar should stay ready while the servers are
@@ -473,14 +527,16 @@ fn sidecar_probes(
     pairs: &Pairs,
     sidecar: &config::Sidecar,
     has_http_probes: bool,
+    wait_seconds: Option<u32>,
 ) -> Result<Vec<(&'static str, Value)>, InvalidValue> {
     let number = |name| annotations::parse(pairs, name, "a whole number", seconds);
     let period = number("sidecar-probe-period-seconds")?.unwrap_or(1).max(1);
-    let timeout = number("sidecar-probe-check-timeout-seconds")?;
-    let timeout = timeout.unwrap_or(PROBE_TIMEOUT_SECONDS).max(1);
+    let timeout = number(PROBE_TIMEOUT_ANNOTATION)?;
+    let wait = wait_seconds.unwrap_or_default();
+    let timeout = timeout.unwrap_or(wait + PROBE_TIMEOUT_SECONDS).max(1);
     let delay = number("sidecar-initial-probe-check-delay-seconds")?.unwrap_or_default();
-    let threshold = number("sidecar-probe-failure-threshold")?;
-    let threshold = threshold.unwrap_or(sidecar.startup_failure_seconds.div_ceil(period));
+    let threshold = number(PROBE_THRESHOLD_ANNOTATION)?;
+    let threshold = threshold.unwrap_or(sidecar.startup_failure_seconds.div_ceil(period.max(wait)));
     let probe = |period: u32, threshold: u32| {
         let mut probe = json!({
             "periodSeconds": period, "timeoutSeconds": timeout, "failureThreshold": threshold,

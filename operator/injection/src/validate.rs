@@ -116,6 +116,15 @@ pub enum InjectionError {
     TooLarge(usize),
     #[error("sidecar-proxy-{resource}-request: {request:?} is more than the limit, {limit:?}")]
     AboveLimit { resource: String, request: String, limit: String },
+    #[error("{0}")]
+    LimitRange(String),
+    #[error(
+        "the namespace enforces the Pod Security level {0}, which forbids the transparent proxy's \
+         init container: set the chart value connectInject.cni.enabled=true (see \
+         docs/kubernetes/cni.md), or leave the pods' ports open with the namespace label \
+         lictor.dev/{TRANSPARENT_PROXY}=false"
+    )]
+    PodSecurity(String),
     #[error("volume {VOLUME:?} is reserved for the sidecar: choose another name")]
     Volume,
     #[error("container name {0:?} is reserved for the sidecar: choose another name")]

@@ -9,6 +9,8 @@
 
 mod chain_changes;
 pub mod conflict;
+mod effect;
+mod emergency;
 pub mod entry;
 mod exports;
 pub mod objects;
@@ -37,15 +39,17 @@ use lictor_operator_base::{
     claims::Owners, contract::FORMER_FINALIZER, protocols::ServiceProtocols,
 };
 use lictor_runtime::Tasks;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
     time::{Instant, sleep_until},
 };
 
 use self::{
     chain_changes::ChainChanges,
     conflict::Conflict,
+    effect::{Effects, UNKNOWN_SOURCE},
+    emergency::EmergencyDenies,
     objects::{Object, Objects, changes, entry_kinds},
     plan::{Plan, StoredEntries, plan},
     rebuild::WriteResult,
@@ -59,6 +63,7 @@ use super::{
     exposure::{self, rules::MeshSecurityRules},
 };
 use crate::{
+    catalog::registration::Notice,
     context::{
         Context,
         rebuild::{Pass, Stage},
@@ -77,8 +82,9 @@ const OWNER_GRACE_SECONDS: i64 = 3;
 /// its mesh settings from the config entries controller.
 pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
     let controller = Controller::new(Arc::clone(context));
-    let warn =
-        exposure::publish_exposure_warnings(Arc::clone(context), controller.rules.subscribe());
+    let (rules, outdated) =
+        (controller.rules.subscribe(), Arc::clone(&controller.outdated_statuses));
+    let warn = exposure::publish_exposure_warnings(Arc::clone(context), rules, outdated);
     tasks.spawn_until_shutdown("controllers.exposure", warn);
     tasks.spawn_until_shutdown("controllers.config_entries", run(controller));
 }
@@ -87,6 +93,7 @@ async fn run<S: Servers>(mut controller: Controller<S>) {
     let mut owners = controller.context.owners.subscribe();
     let mut chain_only_services = controller.context.chain_only_services.subscribe();
     let mut overridden_entries = controller.context.overridden_entries.subscribe();
+    let mut policy_index = controller.context.policy_index.subscribe();
     let mut changes = changes(&controller.context.client, entry_kinds(&controller.context.config));
     let mut backoff = backoff();
     let mut due = Instant::now() + RESYNC_INTERVAL;
@@ -115,6 +122,8 @@ async fn run<S: Servers>(mut controller: Controller<S>) {
             Ok(()) = owners.changed() => true,
             Ok(()) = chain_only_services.changed() => true,
             Ok(()) = overridden_entries.changed() => true,
+            Ok(()) = policy_index.changed() => true,
+            () = controller.outdated_statuses.notified() => true,
         };
         if is_changed {
             due = due.min(Instant::now() + DEBOUNCE_INTERVAL);
@@ -138,6 +147,8 @@ struct Controller<S> {
     /// Sends the intentions and mTLS modes to the exposure controller. The value is `None` until
     /// the config entries have been read from the servers.
     rules: watch::Sender<Option<MeshSecurityRules>>,
+    /// Notified by the exposure controller when the pods no longer match the statuses.
+    outdated_statuses: Arc<Notify>,
     pass: Pass,
     last_writes: WriteResult,
 }
@@ -153,6 +164,7 @@ impl<S: Servers> Controller<S> {
             reported,
             allowed: Arc::default(),
             rules: watch::Sender::new(None),
+            outdated_statuses: Arc::default(),
         }
     }
 
@@ -207,9 +219,16 @@ impl<S: Servers> Controller<S> {
         let intentions = objects.filter(|object| object.kind.entry == SERVICE_INTENTIONS);
         rules.intentions = intentions
             .map(|object| object.resolve(owners))
-            .filter_map(|object| Some((object.reference(), object.configured_service_name()?)))
+            .map(|object| (object.reference(), entry::name(&object)))
             .collect();
+        rules.owners.clone_from(owners);
+        rules.reported = exposure::unenforced_intentions(&self.context, &rules);
         self.rules.send_replace(Some(rules));
+    }
+
+    /// Returns the intentions that the pods did not enforce in this reconciliation.
+    fn unenforced_intentions(&self) -> Vec<Notice> {
+        self.rules.borrow().as_ref().map(|rules| rules.reported.clone()).unwrap_or_default()
     }
 
     /// Reconciles the config entries with the custom resources once. Returns whether everything was
@@ -229,11 +248,17 @@ impl<S: Servers> Controller<S> {
 
         let mut plan = self.plan_listed_kinds(&stored, &owners);
         self.context.has_former_entries.store(plan.has_former, Ordering::Relaxed);
+        let rebuild = &self.context.rebuild;
+        let denies = EmergencyDenies::new(&stored, rebuild.has_lost_state() && !rebuild.is_done());
+        let mut substitutes = denies.keep_in(&mut plan);
         let mut is_in_sync = plan.removals.is_empty() && plan.writes.is_empty();
         let mut writes = WriteResult::Applied;
-        for substitutes in
-            refuse_intentions_without_provider(&mut plan, &stored, &self.context.config)
-        {
+        substitutes.extend(refuse_intentions_without_provider(
+            &mut plan,
+            &stored,
+            &self.context.config,
+        ));
+        for substitutes in substitutes {
             writes = writes.max(self.store_substitutes(substitutes, &stored).await);
         }
         let mut outcomes: Vec<SyncOutcome> =
@@ -255,7 +280,10 @@ impl<S: Servers> Controller<S> {
         }
         self.complete_pass(&outcomes, writes);
         is_in_sync &= outcomes.iter().all(|(_, outcome)| outcome.is_ok());
-        is_in_sync &= self.update_statuses(outcomes).await;
+        let objects = Vec::from_iter(outcomes.iter().map(|(object, _)| &**object));
+        let unenforced = self.unenforced_intentions();
+        let effects = Effects::find(&self.context, &objects, denies, unenforced, &owners).await;
+        is_in_sync &= self.update_statuses(outcomes, Some(&effects)).await;
         self.remove_legacy_finalizers().await && is_in_sync
     }
 
@@ -365,7 +393,7 @@ impl<S: Servers> Controller<S> {
             self.listed_objects().filter(|object| !object.is_terminating() && !is_synced(object));
         let outcomes: Vec<SyncOutcome> =
             waiting.map(|object| (Arc::clone(object), Err(error.into()))).collect();
-        self.update_statuses(outcomes).await;
+        self.update_statuses(outcomes, None).await;
         false
     }
 
@@ -376,20 +404,35 @@ impl<S: Servers> Controller<S> {
     }
 
     /// Updates the status of each object whose conditions changed or whose entry was written.
-    /// Returns whether all updates succeeded.
-    async fn update_statuses(&mut self, outcomes: Vec<SyncOutcome>) -> bool {
+    /// Returns whether all updates succeeded. `effects` is `None` if the servers are unreachable.
+    async fn update_statuses(
+        &mut self,
+        outcomes: Vec<SyncOutcome>,
+        effects: Option<&Effects<'_>>,
+    ) -> bool {
         let mut writes = Vec::new();
         for (object, outcome) in outcomes {
             let (before, wrote) = (self.current_conditions(&object), matches!(outcome, Ok(true)));
+            let effects = effects.filter(|_| outcome.is_ok());
             let mut now = conditions(&object, outcome.err(), &self.context.config);
             mark_overridden(&mut now, &object, &self.context.overridden_entries.borrow());
-            let is_known = is_same(&before, &now);
+            let mut fields = Map::new();
+            if let Some(effects) = effects {
+                effects.mark(&mut now, &object, &before);
+                let denied =
+                    Vec::from_iter(effects.denies.of(&object).into_iter().map(|deny| deny.name));
+                if denied != emergency::listed_in_status(&object) {
+                    let denied = (!denied.is_empty()).then_some(denied);
+                    fields.insert(emergency::STATUS_FIELD.to_owned(), denied.into());
+                }
+            }
+            let is_known = is_same(&before, &now) && fields.is_empty();
             // Earlier versions let the two times drift apart.
             let has_stale_times =
                 !self.reported.contains_key(&object.data.uid().unwrap_or_default())
                     && !object.has_equal_sync_times();
             if wrote || !is_known || has_stale_times {
-                writes.push(publish_conditions(&self.context, object, before, now, None));
+                writes.push(publish_conditions(&self.context, object, before, now, fields));
             }
         }
         let count = writes.len();
@@ -438,14 +481,14 @@ fn is_in_owner_grace_period(object: &Object) -> bool {
     })
 }
 
-/// Writes an object's conditions and the `state` of its peering, and publishes an Event about a new
+/// Writes an object's conditions and other `fields` of its status, and publishes an Event about a new
 /// failure. Returns the UID and the written conditions, or `None` if the update failed.
 pub(super) async fn publish_conditions<S>(
     context: &Context<S>,
     object: Arc<Object>,
     before: Vec<Condition>,
     mut now: Vec<Condition>,
-    state: Option<String>,
+    fields: Map<String, Value>,
 ) -> Option<(String, Vec<Condition>)> {
     let time = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     for condition in &mut now {
@@ -458,10 +501,8 @@ pub(super) async fn publish_conditions<S>(
         let since = since.map_or(&time, |before| &before.last_transition_time);
         since.clone_into(&mut condition.last_transition_time);
     }
-    let mut status = json!({"conditions": now});
-    if let Some(state) = state {
-        status["state"] = state.into();
-    }
+    let mut status = Value::Object(fields);
+    status["conditions"] = json!(now);
     let is_synced = now.first().is_some_and(|condition| condition.status == "True");
     if is_synced {
         status["lastSyncedTime"] = time.into();
@@ -470,7 +511,9 @@ pub(super) async fn publish_conditions<S>(
         return None;
     }
     // Only the first failed condition is a cause: an object that is not synced is not effective.
+    // Sources are often unknown only until their pods have started, so they get no Event.
     if let Some(failed) = now.iter().find(|condition| condition.status == "False")
+        && failed.reason != UNKNOWN_SOURCE
         && !before.iter().any(|one| has_same_content(one, failed))
     {
         context.warn(&object.reference(), &failed.reason, "Sync", &failed.message).await;

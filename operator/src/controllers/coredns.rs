@@ -28,10 +28,11 @@ use lictor_runtime::Tasks;
 use tokio::sync::Notify;
 
 use super::{DEBOUNCE_INTERVAL, PublishedNotices, RESYNC_INTERVAL, backoff, count_failure};
+use lictor_operator_base::corefile::{self, EditError, Forward, Texts};
+
 use crate::{
     catalog::registration::Notice,
     context::{Context, permanent_rejection},
-    corefile::{self, EditError, Forward, Texts},
     watch::{named, reflect},
 };
 

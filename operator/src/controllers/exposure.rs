@@ -1,15 +1,20 @@
-//! Publishes Warning Events about traffic that the mesh does not treat as the user expects.
+//! Reports traffic that the mesh does not treat as the user expects: as Warning Events about
+//! Services, and through the statuses of ServiceIntentions.
 //!
-//! The pod controller supplies a summary of each pod, and the config entries controller supplies
-//! the [`MeshSecurityRules`]. This controller therefore needs no watch and no request to the
-//! servers.
+//! The pod and route controllers supply a summary of the pods, and the config entries controller
+//! supplies the [`MeshSecurityRules`]. This controller therefore needs no watch and no request to
+//! the servers.
 
+pub(super) mod enforcement;
 mod notices;
 pub(super) mod rules;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::{Notify, watch},
+    time::sleep,
+};
 
 use self::rules::MeshSecurityRules;
 use crate::{catalog::registration::Notice, context::Context};
@@ -19,26 +24,44 @@ use crate::{catalog::registration::Notice, context::Context};
 /// applied configuration.
 const WARNING_CHECK_DELAY: Duration = Duration::from_secs(2);
 
+/// Returns the ServiceIntentions objects that the current pods do not enforce.
+pub(super) fn unenforced_intentions<S>(
+    context: &Context<S>,
+    rules: &MeshSecurityRules,
+) -> Vec<Notice> {
+    let (pods, unprotected) =
+        (context.pod_exposures.borrow(), context.unprotected_services.borrow());
+    enforcement::find_unenforced(&pods, unprotected.as_ref(), rules, &context.config)
+}
+
 /// Runs the exposure controller, which publishes one Kubernetes Event for each warning. A warning
-/// is published again if its cause disappears and reappears.
+/// is published again if its cause disappears and reappears. Notifies `outdated_statuses` when the
+/// pods no longer match the statuses.
 pub(super) async fn publish_exposure_warnings<S>(
     context: Arc<Context<S>>,
     mut rules: watch::Receiver<Option<MeshSecurityRules>>,
+    outdated_statuses: Arc<Notify>,
 ) {
     let mut pods = context.pod_exposures.subscribe();
+    let mut unprotected = context.unprotected_services.subscribe();
     let mut published = BTreeSet::new();
     loop {
         tokio::select! {
             Ok(()) = pods.changed() => {}
+            Ok(()) = unprotected.changed() => {}
             Ok(()) = rules.changed() => {}
         }
         sleep(WARNING_CHECK_DELAY).await;
-        let found = {
-            let (pods, rules) = (pods.borrow_and_update(), rules.borrow_and_update());
-            match &*rules {
-                Some(rules) => notices::find_exposure_warnings(&pods, rules, &context.config),
-                None => Vec::new(),
+        pods.mark_unchanged();
+        unprotected.mark_unchanged();
+        let found = match &*rules.borrow_and_update() {
+            Some(rules) => {
+                if unenforced_intentions(&context, rules) != rules.reported {
+                    outdated_statuses.notify_one();
+                }
+                notices::find_exposure_warnings(&pods.borrow(), rules)
             }
+            None => Vec::new(),
         };
         let mut current = BTreeSet::new();
         for Notice { about, reason, note } in found {

@@ -65,9 +65,6 @@ use crate::{
 /// Page size of the initial EndpointSlice list. Kept small, because a full slice takes about 80 KiB
 /// until its unused fields are dropped.
 const SLICE_LIST_PAGE_SIZE: u32 = 50;
-/// The label that Kubernetes puts on the EndpointSlices of headless Services. Only gateways need their
-/// routes.
-const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
 /// Retry interval of the route controller while the servers are too old to store routes.
 const ROUTE_SUPPORT_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -79,13 +76,11 @@ pub(super) fn start<S: Servers>(
 ) -> Arc<RouteControllerHandle> {
     let handle = Arc::new(RouteControllerHandle {
         rebuild: context.rebuild.clone(),
+        unprotected_services: context.unprotected_services.clone(),
         ..RouteControllerHandle::new(&context.config)
     });
-    let labels = match context.config.gateway_api.has_routes() {
-        true => SERVICE_NAME_LABEL.to_owned(),
-        false => format!("{SERVICE_NAME_LABEL},!{HEADLESS_LABEL}"),
-    };
-    let selection = watcher::Config::default().labels(&labels).page_size(SLICE_LIST_PAGE_SIZE);
+    let selection =
+        watcher::Config::default().labels(SERVICE_NAME_LABEL).page_size(SLICE_LIST_PAGE_SIZE);
     let (slices, shared) = (Api::<EndpointSlice>::all(context.client.clone()), Arc::clone(&handle));
     follow(tasks, slices, selection, move |event| {
         shared.update_inputs(|view| view.apply_slice_event(event))
@@ -107,6 +102,8 @@ pub(super) struct RouteControllerHandle {
     /// The revision of the gateways' backends whose routes the servers have.
     stored_revision: watch::Sender<u64>,
     rebuild: Progress,
+    /// See [`Context::unprotected_services`].
+    unprotected_services: watch::Sender<Option<BTreeSet<Key>>>,
 }
 
 impl RouteControllerHandle {
@@ -118,6 +115,7 @@ impl RouteControllerHandle {
             has_former_routes: AtomicBool::new(config.former_cluster.is_some()),
             stored_revision: watch::Sender::new(0),
             rebuild: Progress::default(),
+            unprotected_services: watch::Sender::new(None),
         }
     }
 
@@ -242,7 +240,15 @@ async fn reconcile_routes<S: Servers>(
     }
     let (desired, revision) = {
         let mut inputs = handle.lock_inputs();
-        (inputs.take_changed_routes(writer.stored_routes()), inputs.backend_revision)
+        let desired = inputs.take_changed_routes(writer.stored_routes());
+        handle.unprotected_services.send_if_modified(|known| {
+            let is_changed = known.as_ref() != Some(&inputs.unprotected_services);
+            if is_changed {
+                *known = Some(inputs.unprotected_services.clone());
+            }
+            is_changed
+        });
+        (desired, inputs.backend_revision)
     };
     writer.write_routes(desired).await?;
     handle.stored_revision.send_replace(revision);

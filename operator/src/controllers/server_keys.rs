@@ -117,6 +117,17 @@ async fn reconcile<S>(context: &Context<S>, is_warned: &mut bool) -> Result<(), 
     Ok(())
 }
 
+/// Creates the encryption key before the election, because the servers cannot start without it. The
+/// leader retries after a failure, and reports it.
+pub async fn create_encryption_key_early<S>(context: &Context<S>) {
+    if let Err(error) = ensure_encryption_key(context).await {
+        tracing::debug!(
+            error = &*error as &dyn std::error::Error,
+            "failed to create the encryption key"
+        );
+    }
+}
+
 /// Creates the Secret with the encryption key if it is missing. Nothing deletes that Secret, because
 /// volumes and snapshots outlive the release.
 async fn ensure_encryption_key<S>(context: &Context<S>) -> Result<(), BoxError> {
@@ -147,7 +158,10 @@ async fn ensure_encryption_key<S>(context: &Context<S>) -> Result<(), BoxError> 
 fn has_mounted(pod: &UntypedPod, secret: &str) -> bool {
     let mut volumes = pod.spec["volumes"].as_array().into_iter().flatten();
     pod.status.as_ref().is_some_and(|status| status["phase"] == "Running")
-        && volumes.any(|volume| volume["secret"]["secretName"] == secret)
+        && volumes.any(|volume| {
+            // Without the strict profile, servers mount the Secret whether or not it exists.
+            volume["secret"]["secretName"] == secret && volume["secret"]["optional"] != true
+        })
 }
 
 async fn create_secret(

@@ -1,4 +1,4 @@
-//! Makes Kubernetes retry the creation of missing server pods.
+//! Makes Kubernetes retry the creation of missing server pods, and reports the loss of their data.
 //!
 //! After a quick reinstall, terminating pods of the old StatefulSet still hold the pod names. The
 //! StatefulSet controller then backs off for up to 1,000 seconds, and does not notice when those
@@ -11,10 +11,11 @@ use std::{
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{
-    Api,
+    Api, Resource as _,
     api::{Patch, PatchParams},
     core::{ApiResource, Object},
 };
+use lictor_api::types::rebuild::{LOST_DATA_EFFECT, LOST_DATA_FIX};
 use lictor_runtime::Tasks;
 use serde::Deserialize;
 use serde_json::json;
@@ -86,6 +87,17 @@ async fn reconcile<S>(context: &Context<S>) -> kube::Result<bool> {
     // The status subresource accepts annotations, but gives no access to the pod template.
     api.patch_status(&name, &PatchParams::default(), &Patch::Merge(patch)).await?;
     Ok(false)
+}
+
+/// Publishes an Event about the servers' StatefulSet, if the release has one. `lictor doctor` reports
+/// the loss too.
+pub(super) async fn report_lost_data<S>(context: &Context<S>) {
+    let config = &context.config;
+    let api = Api::<StatefulSet>::namespaced(context.client.clone(), &config.namespace);
+    if let Ok(servers) = api.get_metadata(&format!("{}-server", config.fullname)).await {
+        let note = format!("the servers have lost their data: {LOST_DATA_EFFECT}; {LOST_DATA_FIX}");
+        context.warn(&servers.object_ref(&()), "ServerDataLost", "Rebuild", &note).await;
+    }
 }
 
 #[cfg(test)]

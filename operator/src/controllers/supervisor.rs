@@ -11,6 +11,7 @@ mod security_records;
 
 use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
 
+use k8s_openapi::jiff::Timestamp;
 use lictor_api::{
     error::chain,
     types::rebuild::{LastCompleteState, RebuildState, RebuildStatus, StatePosition},
@@ -22,7 +23,7 @@ use tokio::{
 };
 
 use self::checkpoint::Checkpoint;
-use super::{catalog_sync, config_entries, peerings, pods};
+use super::{catalog_sync, config_entries, peerings, pods, server_pods};
 use crate::{
     catalog::plan,
     context::Context,
@@ -110,6 +111,10 @@ impl Monitor<'_> {
         self.context
             .feature_level
             .send_if_modified(|it| mem::replace(it, status.feature_level) != *it);
+        if let Some(StatePosition { policy_index, .. }) = status.position {
+            let known = &self.context.policy_index;
+            known.send_if_modified(|index| mem::replace(index, policy_index) != policy_index);
+        }
         Ok(status)
     }
 
@@ -136,6 +141,8 @@ impl Monitor<'_> {
         let has_lost_state = is_replaced
             || saved.state.position.is_some() && state.is_some()
             || state.is_some_and(|it| it.holds_all_proxies() || *it == RebuildState::Unconfirmed);
+        let has_lost_data =
+            saved.state.position.as_ref().is_some_and(|earlier| position.has_lost_data_of(earlier));
         rebuild.start(has_lost_state);
         let progress = rebuild.describe().unwrap_or_default();
         let marker = plan::rebuild_marker(&config.cluster, progress, has_lost_state);
@@ -148,6 +155,11 @@ impl Monitor<'_> {
             for owners in saved.owner_batches() {
                 self.servers.restore_claims(&owners).await?;
             }
+        }
+        if has_lost_data {
+            let now = Some(Timestamp::now().as_second());
+            self.checkpoint.send_modify(|checkpoint| checkpoint.state.data_lost_at = now);
+            server_pods::report_lost_data(self.context).await;
         }
         Ok(Some(position))
     }

@@ -14,6 +14,7 @@ use lictor_api::{
 };
 use lictor_injection::{
     intentions::Intentions,
+    limits::Constraint,
     mutate,
     namespace::NamespaceLabels,
     sidecar::{AdmissionContext, Sidecar, sidecar},
@@ -36,6 +37,8 @@ pub(super) struct Injector<'a> {
     /// The cluster IP of the servers' Service.
     pub(super) server_ip: Option<String>,
     pub(super) intentions: &'a Intentions,
+    /// The rules of the namespace's LimitRanges and ResourceQuotas.
+    pub(super) constraints: Vec<Constraint>,
 }
 
 impl Injector<'_> {
@@ -67,6 +70,8 @@ impl Injector<'_> {
             servers: &self.server_addresses(pod),
             is_default,
             is_transparent: labels.is_transparent()?,
+            restrictive_pod_security: labels.restrictive_pod_security(),
+            constraints: &self.constraints,
             hook_token: &format!("{:032x}", rand::random::<u128>()),
         };
         let sidecar = sidecar(pod, &injection.upstreams, self.config, context)?;

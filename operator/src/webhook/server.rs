@@ -4,9 +4,10 @@
 //!   denied, with HTTP 200 and status code 400 in the body, as the admission API requires.
 //! - `POST /mutate/default` handles pods that are injected because of their namespace or the
 //!   chart's default. It denies pods in the same way, except those that can never have a sidecar.
-//! - `POST /check` handles custom resources ([`resources`]), [`workloads`] and [`gateways`].
+//! - `POST /check` handles custom resources ([`resources`]), [`workloads`], [`gateways`] and
+//!   [`operations`](super::operations).
 //!
-//! Responses depend only on in-memory state that is loaded before the first request.
+//! Except for an uninstall, responses depend only on in-memory state.
 
 use std::{sync::Arc, time::Instant};
 
@@ -29,13 +30,15 @@ use kube::{
 };
 use lictor_injection::{intentions::Intentions, namespace::NamespaceLabels};
 use lictor_operator_base::config::Config;
-use lictor_runtime::Tasks;
+use lictor_runtime::{Tasks, pool};
 use metrics::{counter, histogram};
 use serde_json::Value;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use super::{
+    constraints::Constraints,
     gateways,
+    operations::Operation,
     pods::{self, Injector},
     resources, workloads,
 };
@@ -69,6 +72,9 @@ pub struct Webhook {
     servers: Option<Store<Service>>,
     /// The namespaces that match the chart's selector.
     namespaces: Option<Namespaces>,
+    constraints: Constraints,
+    /// `None` until [`Self::follow_namespaces`] is called.
+    client: Option<Client>,
     large_bodies: Semaphore,
 }
 
@@ -76,7 +82,15 @@ impl Webhook {
     /// Returns a webhook that injects sidecars with these settings.
     pub fn new(config: Arc<Config>) -> Self {
         let large_bodies = Semaphore::new(MAX_LARGE_BODIES);
-        Self { config, intentions: Arc::default(), servers: None, namespaces: None, large_bodies }
+        Self {
+            config,
+            intentions: Arc::default(),
+            servers: None,
+            namespaces: None,
+            constraints: Constraints::default(),
+            client: None,
+            large_bodies,
+        }
     }
 
     /// Watches the cluster IP of the servers' Service, for pods that cannot resolve its name.
@@ -91,9 +105,11 @@ impl Webhook {
         }
     }
 
-    /// Watches the namespaces that allow injection. The caller must wait for the returned cache to
-    /// sync, or pods would be injected with the wrong mode.
+    /// Watches the namespaces that allow injection, and their resource rules. The caller must wait
+    /// for the returned cache to sync, or pods would be injected with the wrong mode.
     pub fn follow_namespaces(&mut self, tasks: &Tasks, client: &Client) -> Namespaces {
+        self.constraints.watch(tasks, client);
+        self.client = Some(client.clone());
         let all = Api::<PartialObjectMeta<Namespace>>::all(client.clone());
         let selected = watcher::Config::default().labels(&self.config.inject.namespace_selector);
         // The change notification is never awaited, because each admission request reads the cache.
@@ -113,6 +129,7 @@ impl Webhook {
             labels: cached.map(|it| NamespaceLabels::new(namespace, it.labels(), config)),
             server_ip: self.servers.as_ref().and_then(cluster_address),
             intentions: &self.intentions,
+            constraints: self.constraints.of_namespace(namespace),
         })
     }
 
@@ -165,8 +182,7 @@ impl Handler for Webhook {
         let received = Instant::now();
         let review = match endpoint {
             Endpoint::Pod { is_default } => self.review(&body, is_default),
-            // Validation compiles the resource's regular expressions, which must not delay pods.
-            Endpoint::Resource => lictor_runtime::pool::run(|| self.review_resource(&body)).await,
+            Endpoint::Resource => Box::pin(self.review_resource(&body)).await.into_review(),
         };
         match serde_json::to_vec(&review) {
             Ok(body) => {
@@ -198,17 +214,23 @@ impl Webhook {
         response.into_review()
     }
 
-    /// Returns the response to the review of a custom resource or a workload.
-    fn review_resource(&self, body: &[u8]) -> AdmissionReview<DynamicObject> {
-        let response = match decode_request(body) {
-            Err(error) => AdmissionResponse::invalid(error),
-            Ok(request) => gateways::admit(&request, &self.config)
-                .unwrap_or_else(|| self.admit_resource(&request)),
+    /// Returns the response to the review of anything other than a pod.
+    async fn review_resource(&self, body: &[u8]) -> AdmissionResponse {
+        let request = match pool::run(|| decode_request(body)).await {
+            Ok(request) => request,
+            Err(error) => return AdmissionResponse::invalid(error),
         };
-        response.into_review()
+        match Operation::of(&request).zip(self.client.as_ref()) {
+            Some((operation, client)) => operation.admit(&request, client, &self.config).await,
+            // Validation compiles the resource's regular expressions, which must not delay pods.
+            None => pool::run(|| self.admit_resource(&request)).await,
+        }
     }
 
     fn admit_resource(&self, request: &AdmissionRequest<DynamicObject>) -> AdmissionResponse {
+        if let Some(response) = gateways::admit(request, &self.config) {
+            return response;
+        }
         if let Some((template, injector)) =
             workloads::pod_template(request).zip(self.injector(request))
         {

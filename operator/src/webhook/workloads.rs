@@ -31,13 +31,20 @@ pub(super) fn admit(
 ) -> AdmissionResponse {
     let mut response = AdmissionResponse::from(request);
     let (kind, name) = (&request.kind.kind, &request.name);
-    let warnings = template_warnings(template, injector);
+    let warnings = template_warnings(template, new_pods(request), injector);
     let named = warnings.iter().map(|text| format!("lictor: {kind} {name}: {text}"));
     response.warnings = (!warnings.is_empty()).then(|| named.collect());
     response
 }
 
-fn template_warnings(template: &Value, injector: &Injector<'_>) -> Vec<String> {
+/// Returns how many pods the workload starts at once. An update replaces them gradually.
+fn new_pods(request: &AdmissionRequest<DynamicObject>) -> u32 {
+    let created = request.object.as_ref().filter(|_| request.old_object.is_none());
+    let replicas = created.and_then(|object| object.data["spec"]["replicas"].as_u64());
+    replicas.and_then(|count| count.try_into().ok()).unwrap_or(1)
+}
+
+fn template_warnings(template: &Value, count: u32, injector: &Injector<'_>) -> Vec<String> {
     let (Some(labels), Ok(pod)) = (&injector.labels, injector.decode(template)) else {
         return Vec::new();
     };
@@ -54,8 +61,9 @@ fn template_warnings(template: &Value, injector: &Injector<'_>) -> Vec<String> {
     match injector.plan(&pod, is_default) {
         Ok(None) => Vec::new(),
         Ok(Some((injection, sidecar))) => {
+            let room = sidecar.room_warnings(&pod, count, &injector.constraints);
             let (_, others) = mutate(template, &injection.upstreams, sidecar, injector.config);
-            [injection.warnings, others].concat()
+            [room, injection.warnings, others].concat()
         }
         Err(error) if is_default && error.is_unsupported_pod() => {
             vec![format!("its pods get no sidecar: {error}")]

@@ -35,7 +35,7 @@ impl Default for Config {
             health_listen: SocketAddr::new(UNSPECIFIED_ADDRESS, 8080),
             log_level: "info".to_owned(),
             log_json: false,
-            require_security_records: false,
+            cni_namespace: None,
             inject: Inject::default(),
             sidecar: Sidecar::default(),
             dns: Dns::default(),

@@ -75,7 +75,7 @@ fn every_documented_container_annotation_changes_the_sidecar() {
 #[test]
 fn omits_variables_with_default_values() {
     let plain = inject(&[]).unwrap();
-    assert_eq!(plain.container["env"].as_array().unwrap().len(), 7);
+    assert_eq!(plain.container["env"].as_array().unwrap().len(), 8);
     assert!(plain.annotations.is_empty() && plain.warnings.is_empty() && plain.relays.is_none());
     let mut config = Config::for_tests();
     config.sidecar.metrics.address = "0.0.0.0".parse().unwrap();
@@ -135,8 +135,10 @@ fn startup_timeout_is_independent_of_probe_period() {
         let probe = inject(annotations).unwrap().container["startupProbe"].clone();
         (probe["periodSeconds"].as_u64(), probe["failureThreshold"].as_u64())
     };
-    assert_eq!(startup(&[]), (Some(1), Some(600)));
-    assert_eq!(startup(&[("sidecar-probe-period-seconds", "7")]), (Some(7), Some(86)));
+    assert_eq!(startup(&[]), (Some(1), Some(60)));
+    assert_eq!(env_value(&inject(&[]).unwrap(), ENV_PROBE_WAIT).as_deref(), Some("10"));
+    assert_eq!(startup(&[("sidecar-probe-check-timeout-seconds", "2")]), (Some(1), Some(600)));
+    assert_eq!(startup(&[("sidecar-probe-period-seconds", "70")]), (Some(70), Some(9)));
     assert_eq!(startup(&[("sidecar-proxy-startup-failure-seconds", "0")]), (None, None));
 }
 
@@ -147,7 +149,7 @@ fn has_only_startup_probe_by_default() {
     let container = inject(&[]).unwrap().container;
     assert!(container["readinessProbe"].is_null() && container["livenessProbe"].is_null());
     let timeout = container["startupProbe"]["timeoutSeconds"].as_u64();
-    assert!(timeout > Some(2), "the sidecar gives up first: {timeout:?}");
+    assert!(timeout > Some(12), "the sidecar gives up first: {timeout:?}");
 }
 
 #[test]
@@ -187,6 +189,21 @@ fn sidecar_inherits_pod_user_unless_it_is_root() {
     assert_eq!(user(Some(7), json!({})), Some(7));
     assert_eq!(user(None, json!({"securityContext": {"runAsUser": 1000}})), None);
     assert_eq!(user(None, json!({"securityContext": {"runAsUser": 0}})), Some(65532));
+}
+
+#[test]
+fn pod_security_rejects_only_the_privileged_init_container() {
+    for (transparent, has_plugin, is_rejected) in
+        [("true", false, true), ("true", true, false), ("false", false, false)]
+    {
+        let mut config = Config::for_tests();
+        config.sidecar.transparent_proxy.cni = has_plugin;
+        let pod = pod(&[("transparent-proxy", transparent)], &Value::Null);
+        let context =
+            AdmissionContext { restrictive_pod_security: Some("baseline"), ..<_>::default() };
+        let error = sidecar(&pod, &[], &config, context).err();
+        assert_eq!(error, is_rejected.then(|| InjectionError::PodSecurity("baseline".to_owned())));
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ metadata:
     consul.hashicorp.com/service-tags: hashicorpjapanapp,kubernetes
     consul.hashicorp.com/connect-service-upstreams: corp-app:5001,hashi-app:5000
     lictor.dev/sidecar-proxy-memory-limit: 128Mi
-    lictor.dev/sidecar-digest: eef3cd0de59850b9
+    lictor.dev/sidecar-digest: c8b5b87d433a7130
     lictor.dev/connect-inject-status: injected
     consul.hashicorp.com/connect-inject-status: injected
 spec:
@@ -48,6 +48,8 @@ spec:
       value: lictor-server.lictor.svc:8503
     - name: LICTOR_SERVER_NAME
       value: server.dc1.consul
+    - name: LICTOR_PROBE_WAIT
+      value: '10'
     ports:
     - name: prometheus
       containerPort: 20200
@@ -77,8 +79,8 @@ spec:
       runAsGroup: 65532
     startupProbe:
       periodSeconds: 1
-      timeoutSeconds: 3
-      failureThreshold: 600
+      timeoutSeconds: 13
+      failureThreshold: 60
       exec:
         command:
         - /lictor-sidecar

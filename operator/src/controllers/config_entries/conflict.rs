@@ -41,8 +41,8 @@ pub enum Conflict {
     /// The operator of another datacenter manages the entry.
     #[error(
         "config entry {name:?} is managed in datacenter {datacenter:?}: change it there, because \
-         all datacenters share it; if that cluster is gone, remove the key \
-         consul.hashicorp.com/source-datacenter from the entry's Meta"
+         all datacenters share it; if that cluster is gone, write the entry again with lictor config \
+         write -release"
     )]
     OtherDatacenter { name: String, datacenter: String },
     /// Another object already manages the entry.

@@ -1,7 +1,7 @@
 //! Computes the status conditions of a custom resource. Performs no I/O.
 //!
 //! `Synced` reports whether the servers have stored the resource's config entry. `Effective`
-//! reports whether all fields of the entry take effect.
+//! reports whether the entry is enforced. Intentions also depend on their pods (`effect`).
 
 use std::collections::BTreeMap;
 

@@ -32,6 +32,10 @@ use crate::servers::{Entry, Servers, ServersError};
 pub(super) struct Substitutes(Vec<ConfigEntry>);
 
 impl Substitutes {
+    pub(super) fn only(entry: ConfigEntry) -> Self {
+        Self(vec![entry])
+    }
+
     /// Returns the substitutes for intentions that the servers rejected. Returns `None` if they
     /// require no JWT.
     pub(super) fn for_rejected_write(entry: &Entry) -> Option<Self> {

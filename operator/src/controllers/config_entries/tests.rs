@@ -2,6 +2,7 @@
 
 mod chains;
 mod datacenters;
+mod effect;
 mod exports;
 mod gateways;
 mod jwt;

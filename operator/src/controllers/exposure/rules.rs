@@ -4,12 +4,17 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use lictor_api::{names::fold, types::config_entry::ConfigEntry};
+use lictor_operator_base::claims::Owners;
+
+use crate::catalog::registration::Notice;
 
 #[derive(Debug, Default, PartialEq)]
 pub(in crate::controllers) struct MeshSecurityRules {
-    /// The ServiceIntentions objects whose destination is a single service. Each object is paired
-    /// with the lowercase name of that service.
+    /// The ServiceIntentions objects, each with its lowercase destination.
     pub(in crate::controllers) intentions: Vec<(ObjectReference, String)>,
+    pub(in crate::controllers) owners: Owners,
+    /// The unenforced intentions, as their statuses report them.
+    pub(in crate::controllers) reported: Vec<Notice>,
     /// Maps a lowercase service name to whether its `MutualTLSMode` is `permissive`. Contains only
     /// the services whose service-defaults entry sets `MutualTLSMode`.
     is_permissive_by_service: BTreeMap<String, bool>,

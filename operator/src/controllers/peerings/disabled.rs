@@ -66,7 +66,7 @@ pub(super) async fn report<S>(context: &Context<S>, kind: &'static Kind) {
         }
         let now = conditions(&object, failure, &context.config);
         if !is_same(&before, &now) {
-            Box::pin(publish_conditions(context, object, before, now, None)).await;
+            Box::pin(publish_conditions(context, object, before, now, Default::default())).await;
         }
     }
 }

@@ -45,7 +45,8 @@ pub(super) async fn publish<S>(
         Observed::Found(peering) => peering.state.to_string(),
     };
     if !is_same(&before, &now) || object.data.data["status"]["state"] != state.as_str() {
-        Box::pin(publish_conditions(context, object, before, now, Some(state))).await;
+        let fields = serde_json::Map::from_iter([("state".to_owned(), state.into())]);
+        Box::pin(publish_conditions(context, object, before, now, fields)).await;
     }
 }
 

@@ -7,7 +7,7 @@ use lictor_injection::validate::{Verdict, validate};
 use lictor_operator_base::{
     annotations,
     config::Config,
-    contract::{INJECT, REDIRECT},
+    contract::{INJECT, REDIRECT, TRANSPARENT_PROXY},
     pod,
 };
 
@@ -32,7 +32,13 @@ pub(super) enum Gap {
     ExcludedNamespace,
     /// The namespace has the label `transparent-proxy`, but nothing enables injection for the pod.
     InjectionOff,
+    /// The pod's own annotation turns the transparent proxy off.
     NotTransparent,
+    /// The pod is older than the setting that turns its transparent proxy on.
+    TransparentAtRestart {
+        /// Whether Pod Security will reject the pod's replacement.
+        is_rejected: bool,
+    },
     OpenPorts(Vec<u16>),
 }
 
@@ -46,6 +52,8 @@ pub(super) struct NamespaceSettings {
     pub(super) is_transparent: bool,
     /// Whether the namespace's own label enables the transparent proxy.
     pub(super) has_transparent_label: bool,
+    /// Whether Pod Security forbids the init container that a transparent pod would get.
+    pub(super) rejects_transparent_pods: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +82,10 @@ impl Gap {
             });
         }
         if !pod::is_transparent(pod) {
-            return Some(Self::NotTransparent);
+            return Some(match annotations::boolean(pod.annotations(), TRANSPARENT_PROXY) {
+                Ok(Some(false)) => Self::NotTransparent,
+                _ => Self::TransparentAtRestart { is_rejected: false },
+            });
         }
         if lacks_redirect_rules(pod) {
             return Some(Self::NoRedirectRules { node: pod.spec.as_ref()?.node_name.clone()? });
@@ -92,6 +103,12 @@ impl Gap {
             }
             Self::OptedOut | Self::AcmeSolver | Self::Unsupported => namespace.injects,
             Self::NotTransparent => namespace.is_transparent,
+            Self::TransparentAtRestart { .. } => {
+                let is_rejected = namespace.rejects_transparent_pods;
+                return namespace
+                    .is_transparent
+                    .then_some(Self::TransparentAtRestart { is_rejected });
+            }
             Self::NoSidecar { .. }
             | Self::NoRedirectRules { .. }
             | Self::ExcludedNamespace

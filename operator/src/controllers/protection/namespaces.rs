@@ -1,7 +1,9 @@
 //! Tracks the injection settings of the namespaces, and the time since which they apply.
 //!
 //! Only a pod that was created after that time has missed its sidecar. An older pod must keep
-//! running, because labeling a namespace or installing the chart restarts nothing.
+//! running, because labeling a namespace or changing the chart's values restarts nothing. The first
+//! installation does not count for a namespace with lictor's own label, because a GitOps tool can
+//! start such pods seconds before the chart.
 //!
 //! The API server records when a label or the webhook configuration was last written. It does not
 //! record when a label was removed, so a ConfigMap keeps the history of the namespaces in which a
@@ -25,6 +27,7 @@ use kube::{
     core::PartialObjectMeta,
     runtime::watcher,
 };
+use lictor_api::contract::LICTOR_PREFIX;
 use lictor_injection::namespace::NamespaceLabels;
 use lictor_operator_base::{
     annotations::Pairs,
@@ -134,6 +137,8 @@ impl Namespaces {
                     && (is_allowed || labels.injects() != Ok(None)),
                 is_transparent: is_transparent.unwrap_or(config.sidecar.transparent_proxy.enabled),
                 has_transparent_label: is_transparent == Some(true),
+                rejects_transparent_pods: labels.restrictive_pod_security().is_some()
+                    && !config.sidecar.transparent_proxy.cni,
             };
             self.settings.insert(name.clone(), settings);
         }
@@ -157,13 +162,25 @@ impl Namespaces {
         let Some(namespace) = namespace.filter(injects) else { return Ok(None) };
         let webhooks = Api::<PartialObjectMeta<MutatingWebhookConfiguration>>::all(client.clone());
         let webhooks = webhooks.get(&config.webhook.configuration).await?;
+        let has_own_label = namespace.labels().contains_key(&format!("{LICTOR_PREFIX}{INJECT}"));
+        let labeled = last_write(&namespace.metadata, |fields| has_injection_label(fields, config));
+        let configured =
+            last_write(&webhooks.metadata, |fields| fields.get("f:webhooks").is_some());
         let times = [
             self.history.as_ref().and_then(|history| history.get(name).copied().unwrap_or(Some(0))),
-            last_write(&namespace.metadata, |fields| has_injection_label(fields, config)),
-            last_write(&webhooks.metadata, |fields| fields.get("f:webhooks").is_some()),
+            labeled.map(|time| unless_at_creation(time, &namespace.metadata)),
+            configured.map(|time| {
+                if has_own_label { unless_at_creation(time, &webhooks.metadata) } else { time }
+            }),
         ];
         Ok(times.into_iter().try_fold(0, |latest, time| Some(time?.max(latest))))
     }
+}
+
+/// Returns the Unix time of a write to `object`, or 0 if that write created it.
+fn unless_at_creation(time: i64, object: &ObjectMeta) -> i64 {
+    let created = object.creation_timestamp.as_ref().map(|created| created.0.as_second());
+    if created.is_some_and(|created| time <= created) { 0 } else { time }
 }
 
 /// Returns the Unix time of the latest write by a manager whose fields match. The fields themselves

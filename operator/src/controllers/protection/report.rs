@@ -25,7 +25,7 @@ struct Section {
     fix: &'static str,
 }
 
-const SECTIONS: [Section; 9] = [
+const SECTIONS: [Section; 11] = [
     Section {
         id: "no-sidecar",
         matches: |gap| matches!(gap, Gap::NoSidecar { .. }),
@@ -86,6 +86,23 @@ const SECTIONS: [Section; 9] = [
         fix: "remove the annotation transparent-proxy: \"false\", and restart the pods",
     },
     Section {
+        id: "transparent-at-restart",
+        matches: |gap| *gap == Gap::TransparentAtRestart { is_rejected: false },
+        status: CheckStatus::Passing,
+        description: "namespaces whose pods become transparent at their next restart, and then \
+                      refuse callers without a sidecar or an intention",
+        fix: "follow docs/kubernetes/adopt.md, or label them with lictor.dev/transparent-proxy=false",
+    },
+    Section {
+        id: "rejected-at-restart",
+        matches: |gap| *gap == Gap::TransparentAtRestart { is_rejected: true },
+        status: CheckStatus::Warning,
+        description: "namespaces whose pods cannot be replaced, because Pod Security forbids the \
+                      transparent proxy's init container",
+        fix: "set the chart value connectInject.cni.enabled=true and follow \
+              docs/kubernetes/adopt.md, or label them with lictor.dev/transparent-proxy=false",
+    },
+    Section {
         id: "open-ports",
         matches: |gap| matches!(gap, Gap::OpenPorts(_)),
         status: CheckStatus::Passing,
@@ -99,8 +116,11 @@ const SECTIONS: [Section; 9] = [
 pub(super) fn operations(cluster: &str, pods: &UnprotectedPods) -> Vec<TxnOp> {
     let checks = SECTIONS.iter().map(|section| {
         let matching = pods.iter().filter(|(_, pod)| (section.matches)(&pod.gap));
-        let names = matching.map(|((namespace, name), pod)| describe(namespace, name, &pod.gap));
-        let list = format_list(names);
+        let mut names = Vec::from_iter(
+            matching.map(|((namespace, name), pod)| describe(namespace, name, &pod.gap)),
+        );
+        names.dedup();
+        let list = format_list(names.into_iter());
         let check = HealthCheck {
             node: plan::heartbeat_node(cluster),
             check_id: format!("kubernetes-pods-{}", section.id).into(),
@@ -118,7 +138,11 @@ pub(super) fn operations(cluster: &str, pods: &UnprotectedPods) -> Vec<TxnOp> {
 }
 
 fn describe(namespace: &str, name: &str, gap: &Gap) -> String {
-    let Gap::OpenPorts(ports) = gap else { return format!("{namespace}/{name}") };
+    let ports = match gap {
+        Gap::OpenPorts(ports) => ports,
+        Gap::TransparentAtRestart { .. } => return namespace.to_owned(),
+        _ => return format!("{namespace}/{name}"),
+    };
     let listed: Vec<String> = ports.iter().take(MAX_PORTS).map(u16::to_string).collect();
     let more = if ports.len() > MAX_PORTS { " ..." } else { "" };
     format!("{namespace}/{name} ({}{more})", listed.join(" "))

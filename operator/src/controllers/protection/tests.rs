@@ -8,6 +8,7 @@ use crate::controllers::api_server;
 const LABELED_AT: &str = "2026-01-01T00:01:00Z";
 const BEFORE: &str = "2026-01-01T00:00:30Z";
 const AFTER: &str = "2026-01-01T00:02:00Z";
+const LATEST: &str = "2026-01-01T00:03:00Z";
 
 fn pod(name: &str, created: &str, extra: Value) -> Value {
     let owner = json!({"apiVersion": "v1", "kind": "ReplicaSet", "name": name, "uid": name, "controller": true});
@@ -47,6 +48,8 @@ struct Cluster {
     pods: Vec<Value>,
     has_cni_plugin: bool,
     history: Option<String>,
+    /// Whether the chart was first installed after all pods had started.
+    is_installed_late: bool,
     writes: Vec<String>,
 }
 
@@ -82,6 +85,10 @@ impl Cluster {
             _ if last.ends_with("-injection-history") => {
                 json!({"data": self.history.as_ref().map(|text| json!({"namespaces.json": text}))})
             }
+            _ if self.is_installed_late => json!({"metadata": {
+                "creationTimestamp": LATEST,
+                "managedFields": [written_by("helm", LATEST, json!({"f:webhooks": {}}))],
+            }}),
             _ => json!({"metadata": {"managedFields": [
                 written_by("helm", "2026-01-01T00:00:00Z", json!({"f:webhooks": {}})),
                 written_by("lictor-operator-webhook", AFTER, json!({"f:webhooks": {}})),
@@ -151,6 +158,40 @@ async fn lists_every_gap_and_evicts_only_a_controlled_pod_that_is_newer_than_the
 }
 
 #[tokio::test]
+async fn first_installation_evicts_the_pods_that_are_newer_than_their_label() {
+    let pods = vec![pod("early", AFTER, json!({})), pod("older", BEFORE, json!({}))];
+    let (_, writes) =
+        run_passes(Cluster { pods, is_installed_late: true, ..Cluster::default() }).await;
+    assert_eq!(writes[2..], ["shop/pods/early/eviction", "shop/events"]);
+}
+
+#[test]
+fn namespaces_that_change_at_a_restart_are_listed_once() {
+    let gap = Gap::TransparentAtRestart { is_rejected: false };
+    let pods = [("bank", "a", true), ("shop", "a", false), ("shop", "b", false)].map(
+        |(namespace, name, rejects_transparent_pods)| {
+            let settings = NamespaceSettings {
+                is_transparent: true,
+                rejects_transparent_pods,
+                ..<_>::default()
+            };
+            let gap = gap.in_namespace(settings).unwrap();
+            let pod = UnprotectedPod { gap, uid: String::new(), created: 0, controller: None };
+            ((namespace.to_owned(), name.to_owned()), pod)
+        },
+    );
+    let checks =
+        report::operations("east", &pods.into()).into_iter().filter_map(|write| write.check);
+    let lists =
+        Vec::from_iter(checks.filter(|write| write.verb == "set").map(|write| write.check.output));
+    assert!(
+        lists[0].ends_with("an intention: shop") && lists[1].ends_with("container: bank"),
+        "{lists:?}"
+    );
+    assert_eq!(gap.in_namespace(NamespaceSettings::default()), None);
+}
+
+#[tokio::test]
 async fn blocked_eviction_is_reported_and_delays_no_other_pod() {
     let pods = vec![pod("budgeted", AFTER, json!({})), pod("web", AFTER, json!({}))];
     let (_, writes) = run_passes(Cluster { pods, ..Cluster::default() }).await;
@@ -212,7 +253,7 @@ fn injected_pod_has_a_gap_only_if_application_ports_are_open() {
     };
     assert_eq!(gap(Some("20000,20200,20400")), None);
     assert_eq!(gap(Some("9090,20000,20200,20400")), Some(Gap::OpenPorts(vec![9090])));
-    assert_eq!(gap(None), Some(Gap::NotTransparent));
+    assert_eq!(gap(None), Some(Gap::TransparentAtRestart { is_rejected: false }));
 }
 
 #[test]

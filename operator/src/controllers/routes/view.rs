@@ -50,6 +50,8 @@ pub(super) struct RouteInputs {
     gateway_backends: Option<BTreeSet<Key>>,
     /// Counts the changes of `gateway_backends`.
     pub(super) backend_revision: u64,
+    /// The Services that lead to a ready pod without a sidecar, as of the last computed routes.
+    pub(super) unprotected_services: BTreeSet<Key>,
     /// The Services whose routes must be recomputed.
     dirty: BTreeSet<Key>,
 }
@@ -77,6 +79,7 @@ impl RouteInputs {
             sidecar_pods: config.gateway_api.has_routes().then(SidecarPods::default),
             gateway_backends: (!config.gateway_api.has_routes()).then(BTreeSet::new),
             backend_revision: 0,
+            unprotected_services: BTreeSet::new(),
             dirty: BTreeSet::new(),
         }
     }
@@ -203,6 +206,10 @@ impl RouteInputs {
     /// Empties the queue of changed Services and returns the desired route of each.
     pub(super) fn take_changed_routes(&mut self, stored: &RoutesByName) -> Vec<DesiredRoute> {
         let changed = mem::take(&mut self.dirty).into_iter().map(|key| {
+            match self.has_unprotected_pod(&key) {
+                true => self.unprotected_services.insert(key.clone()),
+                false => self.unprotected_services.remove(&key),
+            };
             let name = RouteName { namespace: key.0.clone(), name: key.1.clone() };
             let service = self.services.known.get(&key).and_then(Option::as_ref);
             let route =
@@ -210,6 +217,18 @@ impl RouteInputs {
             DesiredRoute { name, uid: service.and_then(|service| service.uid.clone()), route }
         });
         changed.collect()
+    }
+
+    /// Returns whether a Service selects a ready pod that is not in the mesh. A pod that is not ready
+    /// may only be waiting for its registration.
+    fn has_unprotected_pod(&self, key: &Key) -> bool {
+        let service = self.services.known.get(key).and_then(Option::as_ref);
+        let mut endpoints = self.slices_of(key).flat_map(|compact| &compact.slice.endpoints);
+        service.is_some_and(|service| !service.candidate_mesh_names.is_empty())
+            && endpoints.any(|endpoint| {
+                endpoint.state == EndpointState::Ready
+                    && self.pods.as_ref().is_some_and(|pods| !pods.contains_key(&endpoint.address))
+            })
     }
 
     /// Builds the route of a Service. Returns `None` unless it is the backend of a gateway, or has

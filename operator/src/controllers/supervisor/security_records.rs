@@ -118,7 +118,7 @@ async fn try_restore(
     let origin = apply(&context.servers, &saved).await?.filter(|_| has_lost_state);
     let is_accepted = is_loss_accepted(&data);
     let uncovered = origin.filter(|it| is_accepted || !covers(&data, &saved, it));
-    if uncovered.is_some() && !is_accepted && context.config.require_security_records {
+    if uncovered.is_some() && !is_accepted {
         // They are applied, and would hide the records that an administrator now copies in.
         last_read.send_replace(None);
         return Err(Error::OtherInstallation);

@@ -134,7 +134,8 @@ fn warns_about_a_workload_whose_pods_will_be_rejected() {
         review["request"]["object"] = json!({"metadata": {}, "spec": spec});
         let warnings = |label: &str| {
             let webhook = webhook_with_labels(&json!({"lictor.dev/connect-inject": label}));
-            let response = webhook.review_resource(review.to_string().as_bytes()).response.unwrap();
+            let response =
+                webhook.admit_resource(&decode_request(review.to_string().as_bytes()).unwrap());
             assert!(response.allowed && response.patch.is_none());
             response.warnings.unwrap_or_default().concat()
         };
@@ -158,7 +159,8 @@ fn warns_about_settings_of_a_workload_that_have_no_effect() {
         let template = review["request"]["object"].take();
         review["request"]["object"] = json!({"metadata": {}, "spec": {"template": template}});
         let webhook = webhook_with_labels(&json!({label: "true"}));
-        let response = webhook.review_resource(review.to_string().as_bytes()).response.unwrap();
+        let response =
+            webhook.admit_resource(&decode_request(review.to_string().as_bytes()).unwrap());
         let warnings = response.warnings.unwrap_or_default().concat();
         assert!(warnings.contains(expected), "{label}: {warnings}");
     }

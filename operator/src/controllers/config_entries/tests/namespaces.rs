@@ -36,6 +36,8 @@ async fn resources_configure_only_the_names_of_their_own_namespace() {
     fixture.controller.context.owners.send_modify(|owners| {
         let records = ["prod", "test"].map(|name| (format!("*.{name}"), name.to_owned()));
         owners.get_or_insert_default().extend(records);
+        let sources = ["prod", "test"].map(|name| (format!("web.{name}"), name.to_owned()));
+        owners.get_or_insert_default().extend(sources);
     });
     fixture.controller.reconcile().await;
     let intentions =

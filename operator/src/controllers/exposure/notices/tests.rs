@@ -5,16 +5,17 @@ use lictor_api::{
     pod_rules::{PodRules, RULES_ANNOTATION},
     types::config_entry::ConfigEntry,
 };
-use lictor_operator_base::contract::REDIRECT;
+use lictor_operator_base::{config::Config, contract::REDIRECT};
 use serde_json::{Value, json};
 
-use super::*;
+use super::{super::enforcement::find_unenforced, *};
 
 /// A cluster with at most one pod. The pod is in namespace `shop` and has the identity `db`.
 struct Cluster {
     pods: PodExposures,
     rules: MeshSecurityRules,
     config: Config,
+    unprotected: BTreeSet<(String, String)>,
 }
 
 impl Cluster {
@@ -23,7 +24,12 @@ impl Cluster {
         let about = ObjectReference { namespace: Some(namespace.to_owned()), ..<_>::default() };
         let mut rules = MeshSecurityRules::default();
         rules.intentions.push((about, destination.to_owned()));
-        Self { pods: PodExposures::default(), rules, config: Config::for_tests() }
+        Self {
+            pods: PodExposures::default(),
+            rules,
+            config: Config::for_tests(),
+            unprotected: BTreeSet::new(),
+        }
     }
 
     /// Sets the pod, which the Service `db-rw` of the given type selects at port 5432.
@@ -54,7 +60,9 @@ impl Cluster {
 
     /// Returns all warnings as `REASON: NOTE` lines.
     fn warnings(&self) -> String {
-        let notices = find_exposure_warnings(&self.pods, &self.rules, &self.config);
+        let mut notices =
+            find_unenforced(&self.pods, Some(&self.unprotected), &self.rules, &self.config);
+        notices.extend(find_exposure_warnings(&self.pods, &self.rules));
         let lines: Vec<_> =
             notices.iter().map(|it| format!("{}: {}", it.reason, it.note)).collect();
         lines.join("\n")
@@ -99,6 +107,27 @@ fn ports_are_reported_only_while_they_are_open() {
     cluster.assert_only_warning("PortsOpen", "no transparent proxy");
     cluster.config.inject.closed_namespaces.push("shop".to_owned());
     assert_eq!(cluster.warnings(), "");
+}
+
+#[test]
+fn pod_without_a_sidecar_counts_for_its_service_and_its_wildcards() {
+    let owners = [("db-rw", "shop"), ("*.bank", "bank")];
+    for (namespace, destination, (of, service), is_reported) in [
+        ("shop", "db-rw", ("shop", "db-rw"), true),
+        ("shop", "db-rw", ("other", "db-rw"), false),
+        ("shop", "db", ("shop", "db-rw"), true),
+        ("shop", "db", ("shop", "cache"), false),
+        ("bank", "*.bank", ("bank", "cache"), true),
+        ("lictor", "*", ("shop", "db-rw"), true),
+        ("lictor", "*", ("bank", "cache"), false),
+    ] {
+        let mut cluster = Cluster::with_intentions(namespace, destination);
+        cluster.rules.owners = owners.map(|(name, owner)| (name.into(), owner.into())).into();
+        cluster.set_pod(transparent_pod("20000"), "ClusterIP");
+        cluster.unprotected.insert((of.to_owned(), service.to_owned()));
+        let warnings = cluster.warnings();
+        assert_eq!(warnings.starts_with("NoSidecar"), is_reported, "{destination} {of}/{service}");
+    }
 }
 
 #[test]

@@ -93,6 +93,11 @@ impl ServiceSettings {
             return spec;
         }
         let current = current.filter(|it| is_load_balancer(it));
+        // With `Cluster`, network rules see a node's address instead of the client's. An existing load
+        // balancer keeps its policy, because some providers reject `Local`.
+        let policy = current
+            .map_or(Some("Local".to_owned()), |current| current.external_traffic_policy.clone());
+        spec.external_traffic_policy = spec.external_traffic_policy.or(policy);
         if let Some(current) = current {
             spec.load_balancer_class.clone_from(&current.load_balancer_class);
             // A mistake in the address's type must not release the address.

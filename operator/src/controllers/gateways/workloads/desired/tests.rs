@@ -223,3 +223,19 @@ fn leftover_annotations_keep_no_internal_gateway_public() {
     spec.gateway_annotations.extend(pairs("lictor.dev/gateway-node-ports", "443:30443"));
     assert_eq!(build(&spec).service(&existing).unwrap()["spec"], expected["spec"]);
 }
+
+#[test]
+fn only_a_new_load_balancer_gets_the_local_traffic_policy() {
+    let policy = |type_: &str, current: Option<Value>| {
+        let existing = Objects {
+            service: current.map(|spec| decode(json!({"spec": spec}))),
+            ..<_>::default()
+        };
+        let service = build(&annotated("gateway-service-type", type_)).service(&existing).unwrap();
+        service["spec"]["externalTrafficPolicy"].clone()
+    };
+    let older = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Cluster"});
+    assert_eq!(policy("LoadBalancer", None), "Local");
+    assert_eq!(policy("LoadBalancer", Some(older)), "Cluster");
+    assert_eq!(policy("NodePort", None), Value::Null);
+}
