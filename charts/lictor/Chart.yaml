@@ -21,30 +21,16 @@ annotations:
     - name: Annotations, custom resources and API, as Consul documents them
       url: https://developer.hashicorp.com/consul/docs
   artifacthub.io/changes: |
+    - kind: security
+      description: Injected pods use the transparent proxy by default. Running pods change at their next restart.
+    - kind: security
+      description: connectInject.failurePolicy is Fail by default.
     - kind: changed
-      description: Values have the same names as in Consul's chart. The values in deprecated.yaml still work.
-    - kind: changed
-      description: Volumes and CRDs are kept after an uninstall by default.
-    - kind: changed
-      description: The operator has two replicas. NetworkPolicies are off by default.
+      description: server.caBackup and server.identifyCallers are on by default.
     - kind: added
-      description: Values for external servers, custom certificates and gossip keys, scheduling, OpenShift and dual stack.
-    - kind: added
-      description: The web UI, with a Service and an optional Ingress.
-    - kind: added
-      description: Monitors, alert rules and dashboards for the Prometheus Operator and Grafana.
-    - kind: added
-      description: A transparent proxy, off by default. Enable it per pod, per namespace or for the whole cluster.
-    - kind: added
-      description: Values for a CNI plugin, a Secret with the first ACL token and a Kubernetes auth method.
-    - kind: added
-      description: Harmless values of Consul's chart are accepted with a note. The notes list the defaults that differ.
-    - kind: added
-      description: The Gateway API, off by default. Consul's apiGateway values turn it on, and the operator can then read all Secrets and ConfigMaps.
-    - kind: added
-      description: Terminating, ingress and mesh gateways, with the CRDs TerminatingGateway and IngressGateway.
-    - kind: removed
-      description: The install and uninstall Jobs. The operator does their work.
+      description: The roles view, edit and admin cover the custom resources.
+    - kind: fixed
+      description: The servers still start after a rollback from the strict profile.
   artifacthub.io/crds: |
     - kind: ServiceIntentions
       version: v1alpha1

@@ -11,9 +11,8 @@
 global:
   # Default for every `enabled` value that is set to "-". If this is false, enable each component that you need.
   enabled: true
-  # With "strict", the label lictor.dev/connect-inject alone protects a namespace: its pods use the transparent proxy and
-  # have qualified names. This turns on connectInject.transparentProxy.defaultEnabled, global.enableConsulNamespaces,
-  # server.identifyCallers and server.caBackup. It also encrypts the servers' data.
+  # "strict" gives every namespace qualified names, as global.enableConsulNamespaces does, and encrypts the servers'
+  # data. See docs/kubernetes/encryption.md.
   # @schema [consul, strict]
   profile: consul
   # Prefix of all object names, at most 45 characters. If empty, the release name is used. Changing the prefix creates a
@@ -165,12 +164,12 @@ server:
   # Number of servers that must be running before the first leader election. 0 means all replicas.
   bootstrapExpect: 0
   # Names the callers that have no sidecar in logs, lictor top and lictor intention suggest. The servers may then list
-  # the pods of all namespaces, and a strict pod resets such a caller's connection instead of refusing it. If null, this
-  # is on only with the strict profile. See docs/kubernetes/adopt.md.
+  # the pods of all namespaces, and a transparent pod resets such a caller's connection instead of refusing it. If null,
+  # this is on, except with external servers. See docs/kubernetes/adopt.md.
   # @schema [true, false, null]
   identifyCallers: null
   # Keeps a copy of the mesh CA, with its signing key, in the Secret FULLNAME-ca-backup. Calls then continue if all
-  # servers lose their volumes. If null, this is on only with the strict profile. See docs/kubernetes/rebuild.md.
+  # servers lose their volumes. If null, this is on, except with external servers. See docs/kubernetes/rebuild.md.
   # @schema [true, false, null]
   caBackup: null
   # Secret whose entry `keys` encrypts the servers' data. If empty, the strict profile creates and uses the Secret
@@ -376,10 +375,11 @@ connectInject:
   # sidecar only if its annotation or its namespace's label lictor.dev/connect-inject is "true". The prefix
   # consul.hashicorp.com/ works too.
   default: false
-  # What happens to a new pod without the injection annotation while the operator is down. Ignore starts the pod without
-  # a sidecar, and Fail rejects it. A pod with the annotation is always rejected while the operator is down.
+  # What happens while the operator is down to a new pod that gets its sidecar from its namespace's label or from
+  # connectInject.default. Fail rejects the pod, and Ignore starts it unprotected. A pod with the annotation is always
+  # rejected, and other pods are never affected.
   # @schema [Ignore, Fail]
-  failurePolicy: Ignore
+  failurePolicy: Fail
   # If true, the operator evicts pods that missed their sidecar while it was down, or that started before the CNI plugin.
   # Their controllers then replace them. Pods that are older than their namespace's label are never evicted.
   replaceUnprotectedPods: true
@@ -418,8 +418,8 @@ connectInject:
   transparentProxy:
     # Enables the transparent proxy for injected pods, unless a pod or its namespace overrides this. Such a pod calls
     # services by their Kubernetes names and accepts connections only through the mesh. Without connectInject.cni, it
-    # gets an init container that needs NET_ADMIN. If null, the transparent proxy is off, and the install notes say that
-    # this differs from Consul. See docs/kubernetes/transparent.md.
+    # gets an init container that needs NET_ADMIN. If null, the transparent proxy is on. OpenShift needs an explicit
+    # value. See docs/kubernetes/transparent.md.
     # @schema [true, false, null]
     defaultEnabled: null
     # Sends kubelet's probes through the sidecar in pods that use the transparent proxy. If false, the probed ports stay
@@ -471,8 +471,8 @@ connectInject:
     # @schema ["::", 127.0.0.1]
     address: "::"
   sidecarProxy:
-    # CPU and memory of each sidecar. Pod annotations override these values. A namespace with a ResourceQuota or
-    # LimitRange may need more fields, such as limits.cpu.
+    # CPU and memory of each sidecar. Pod annotations override these values. The operator fits them to a namespace's
+    # LimitRange and ResourceQuota; see docs/kubernetes/inject.md.
     # @schema resources
     resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {memory: 64Mi}}
     # Image pull Secrets for the sidecar image. They must exist in the namespace of each injected pod.
@@ -593,7 +593,8 @@ gatewayAPI:
     # Selects the implementation of new load balancers. Annotations of a Gateway override this and the next two values;
     # see docs/kubernetes/gateway-production.md.
     loadBalancerClass: ""
-    # Local keeps the clients' addresses. It has no effect on the type ClusterIP.
+    # Local keeps the clients' addresses, which network rules need. If empty, new load balancers get Local. Set Cluster
+    # if your provider rejects that. It has no effect on the type ClusterIP.
     # @schema ["", Cluster, Local]
     externalTrafficPolicy: ""
     # The client networks that load balancers admit. An empty list admits all.
@@ -717,8 +718,8 @@ meshGateway:
     # Creates a PodDisruptionBudget if the gateway is autoscaled or has several replicas. Turn it off if you have
     # your own, because Kubernetes never evicts a pod with two budgets.
     enabled: true
-  # Networks that may connect, such as 10.0.0.0/8. If empty, all may. Include the local pods, and preserve client
-  # addresses with `externalTrafficPolicy: Local` in service.additionalSpec.
+  # Networks that may connect, such as 10.0.0.0/8. If empty, all may. Include the local pods. The Service then
+  # gets `externalTrafficPolicy: Local`, which keeps the clients' addresses, unless service.additionalSpec sets it.
   sourceCIDRs: []
   # The address at which other datacenters reach the gateway.
   wanAddress:

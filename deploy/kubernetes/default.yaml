@@ -58,6 +58,21 @@ metadata:
     helm.sh/chart: lictor-0.5.0
 automountServiceAccountToken: false
 ---
+# Source: lictor/templates/ca-backup.yaml
+# The servers keep a copy of the mesh CA here. The chart creates this Secret so that an uninstall removes it.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: lictor-ca-backup
+  namespace: lictor
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.5.0
+---
 # Source: lictor/templates/operator.yaml
 apiVersion: v1
 kind: ConfigMap
@@ -141,7 +156,7 @@ data:
         "runAsUser": 65532,
         "startupFailureSeconds": 600,
         "transparentProxy": {
-          "enabled": false,
+          "enabled": true,
           "overwriteProbes": true
         }
       },
@@ -210,6 +225,8 @@ metadata:
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: lictor-0.5.0
+  # The records belong to the servers' data, which survives an uninstall.
+  annotations: {helm.sh/resource-policy: keep}
 ---
 # Source: lictor/templates/roots.yaml
 # The servers write the mesh root certificates to the key roots.pem. The operator copies them to the namespaces that
@@ -266,7 +283,9 @@ data:
       "disable_keyring_file": true,
       "domain": "consul",
       "kubernetes": {
+        "ca_backup_secret": "lictor-ca-backup",
         "enabled": true,
+        "identify_callers": true,
         "namespace": "lictor",
         "operator_service_account": "lictor/lictor-operator",
         "roots_config_map": "lictor-roots"
@@ -336,6 +355,8 @@ metadata:
 spec:
   group: lictor.dev
   names:
+    categories:
+    - lictor
     kind: GatewayAccessPolicy
     listKind: GatewayAccessPolicyList
     plural: gatewayaccesspolicies
@@ -617,6 +638,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: IngressGateway
     listKind: IngressGatewayList
     plural: ingressgateways
@@ -637,9 +660,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -1264,7 +1291,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -1323,6 +1350,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: JWTProvider
     listKind: JWTProviderList
     plural: jwtproviders
@@ -1343,9 +1372,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -1583,7 +1616,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -1644,6 +1677,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: Mesh
     listKind: MeshList
     plural: meshes
@@ -1662,9 +1697,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -1811,7 +1850,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -1873,6 +1912,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ProxyDefaults
     listKind: ProxyDefaultsList
     plural: proxydefaults
@@ -1893,9 +1934,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -2065,7 +2110,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -2127,6 +2172,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: Registration
     listKind: RegistrationList
     plural: registrations
@@ -2145,9 +2192,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -2484,7 +2535,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -2545,6 +2596,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ServiceDefaults
     listKind: ServiceDefaultsList
     plural: servicedefaults
@@ -2565,9 +2618,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -3026,7 +3083,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -3085,6 +3142,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ServiceIntentions
     listKind: ServiceIntentionsList
     plural: serviceintentions
@@ -3105,9 +3164,17 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
+      type: string
+    - description: The protected service
+      jsonPath: .spec.destination.name
+      name: Destination
       type: string
     name: v1alpha1
     schema:
@@ -3387,11 +3454,11 @@ spec:
             - sources
             type: object
           status:
-            description: Sync status of the object.
+            description: Sync status of the intentions.
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -3421,6 +3488,14 @@ spec:
                       type: string
                   type: object
                 maxItems: 64
+                type: array
+              emergencyDenies:
+                description: Sources that `lictor intention create -deny` has denied,
+                  whatever this object says.
+                items:
+                  maxLength: 4096
+                  type: string
+                maxItems: 100000
                 type: array
               lastSyncedTime:
                 description: Time of the last successful sync, in RFC 3339 format.
@@ -3452,6 +3527,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ServiceResolver
     listKind: ServiceResolverList
     plural: serviceresolvers
@@ -3472,9 +3549,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -3752,7 +3833,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -3811,6 +3892,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ServiceRouter
     listKind: ServiceRouterList
     plural: servicerouters
@@ -3831,9 +3914,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -4081,7 +4168,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -4140,6 +4227,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ServiceSplitter
     listKind: ServiceSplitterList
     plural: servicesplitters
@@ -4160,9 +4249,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -4275,7 +4368,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -4336,6 +4429,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: TerminatingGateway
     listKind: TerminatingGatewayList
     plural: terminatinggateways
@@ -4356,9 +4451,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -4433,7 +4532,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -4525,6 +4624,8 @@ rules:
   # Registration reads pods, their Services, and the region and zone of their nodes. The cluster name is derived from
   # the UID of kube-system.
   - {apiGroups: [""], resources: [pods, services, namespaces, nodes], verbs: [list, watch]}
+  # Fit the sidecar's resources to the namespace, and warn if an injected pod does not fit.
+  - {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list, watch]}
   # Replace pods that missed their sidecar or the CNI plugin.
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   # Copy the mesh root certificates to every namespace that allows injection. resourceNames can restrict create here,
@@ -4553,6 +4654,10 @@ rules:
     resourceNames: ["lictor:lictor-operator","lictor:lictor-server","lictor:lictor-cleanup"]
     verbs: [patch, delete]
   - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterroles]
+    resourceNames: ["lictor:lictor-view", "lictor:lictor-edit"]
+    verbs: [patch, delete]
+  - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, rolebindings]
     resourceNames: ["lictor:lictor-operator-dns", "lictor:lictor-cleanup-dns"]
     verbs: [patch, delete]
@@ -4575,6 +4680,45 @@ metadata:
     helm.sh/chart: lictor-0.5.0
 rules:
   - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+  # Name the callers that have no sidecar.
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+---
+# Source: lictor/templates/user-rbac.yaml
+# Kubernetes adds these rules to its roles view, edit and admin.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: lictor:lictor-view
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: user-role
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.5.0
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+  - {apiGroups: [consul.hashicorp.com], resources: [exportedservices, ingressgateways, jwtproviders, meshes, peeringacceptors, peeringdialers, proxydefaults, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways, registrations], verbs: [get, list, watch]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [get, list, watch]}
+---
+# Source: lictor/templates/user-rbac.yaml
+# The operator applies the kinds that affect the whole mesh only in the administrators' namespaces. Registrations stay
+# read-only, as Endpoints do, because they send calls to any address.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: lictor:lictor-edit
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: user-role
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.5.0
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+rules:
+  - {apiGroups: [consul.hashicorp.com], resources: [exportedservices, ingressgateways, jwtproviders, meshes, peeringacceptors, peeringdialers, proxydefaults, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways], verbs: [create, delete, deletecollection, patch, update]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [create, delete, deletecollection, patch, update]}
 ---
 # Source: lictor/templates/cleanup-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -4699,6 +4843,10 @@ rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, get, list, patch, watch]}
   # A starting server detects lost or older data.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-checkpoint], verbs: [get]}
+  # Keep a copy of the mesh CA.
+  - {apiGroups: [""], resources: [secrets], resourceNames: [lictor-ca-backup], verbs: [get, patch]}
+  # The copy is safe to use only with the revocations of deleted pods.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-security-records], verbs: [get]}
   # A terminating server detects a scale-down. A single server has this rule too, because a rollback to one server
   # replaces this Role before the other servers terminate.
   - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [lictor-server], verbs: [get]}
@@ -4900,7 +5048,7 @@ spec:
         app.kubernetes.io/instance: lictor
         app.kubernetes.io/component: operator
       annotations:
-        lictor.dev/config-checksum: 636c4d33fa4563d60c089bc49e5a2ee1cd6b2d543fed5a9d170b32227b1fa742
+        lictor.dev/config-checksum: 070180e3f3eda2840a0672d3d74657474266c9e8bbefcb054c2c1cb75b01b82d
         consul.hashicorp.com/connect-inject: "false"
     spec:
       serviceAccountName: lictor-operator
@@ -5005,7 +5153,7 @@ spec:
         app.kubernetes.io/instance: lictor
         app.kubernetes.io/component: server
       annotations:
-        lictor.dev/config-checksum: 0f16693397ab26dcb3c966300971d8d78b827255b0dfa6fc668c2d7ee7657233
+        lictor.dev/config-checksum: 979d9e560c7cf840821b7d1bbc6e9a8a2c32cbd6ae5ba4880ca00d805cdee865
         lictor.dev/leaves-on-scale-down: "true"
         consul.hashicorp.com/connect-inject: "false"
     spec:
@@ -5030,6 +5178,7 @@ spec:
             - agent
             - -config-file=/etc/lictor/server.json
             - -config-file=/etc/lictor-keys/gossip.json
+            - -hcl=kubernetes { optional_encryption_key_file = "/etc/lictor-encryption/keys" }
             - -node=$(POD_NAME)
             - -advertise=$(POD_IP)
           env:
@@ -5076,6 +5225,7 @@ spec:
             - {name: config, mountPath: /etc/lictor, readOnly: true}
             - {name: keys, mountPath: /etc/lictor-keys, readOnly: true}
             - {name: data, mountPath: /data}
+            - {name: encryption-key, mountPath: /etc/lictor-encryption, readOnly: true}
       volumes:
         - name: config
           configMap: {name: lictor-server}
@@ -5090,6 +5240,8 @@ spec:
                     - {key: server.pem, path: server.pem}
                     - {key: server-key.pem, path: server-key.pem}
                     - {key: gossip.json, path: gossip.json}
+        - name: encryption-key
+          secret: {secretName: "lictor-encryption-key", defaultMode: 288, items: [{key: keys, path: keys}], optional: true}
   # Immutable. To change the volumes, follow docs/kubernetes/upgrade.md.
   volumeClaimTemplates:
     - apiVersion: v1
@@ -5101,8 +5253,8 @@ spec:
         resources: {requests: {storage: 1Gi}}
 ---
 # Source: lictor/templates/webhook.yaml
-# The operator maintains caBundle. While the operator is down, only pods with the injection annotation are rejected,
-# unless connectInject.failurePolicy is Fail.
+# The operator maintains caBundle. While the operator is down, the API server rejects only the pods that would get a
+# sidecar. The release's namespace and kube-system are never selected, so the chart's own pods can always start.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
@@ -5154,7 +5306,7 @@ webhooks:
       - name: asked
         expression: "!((!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') in ['', '0', 'f', 'F', 'FALSE', 'false', 'False'])"
   - name: namespaces.injector.lictor.dev
-    failurePolicy: Ignore
+    failurePolicy: Fail
     admissionReviewVersions: [v1]
     clientConfig:
       service: {name: lictor-webhook, namespace: lictor, port: 443, path: /mutate/default}
@@ -5200,13 +5352,15 @@ webhooks:
         expression: "(!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') == ''"
       - name: has-a-network
         expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
+      - name: not-a-static-pod
+        expression: "!has(object.metadata.annotations) || !('kubernetes.io/config.mirror' in object.metadata.annotations)"
       - name: on-linux
         expression: >-
           (!has(object.spec.os) || object.spec.os.name != 'windows')
           && !(has(object.spec.nodeSelector) && 'kubernetes.io/os' in object.spec.nodeSelector
           && object.spec.nodeSelector['kubernetes.io/os'] == 'windows')
   - name: others.injector.lictor.dev
-    failurePolicy: Ignore
+    failurePolicy: Fail
     admissionReviewVersions: [v1]
     clientConfig:
       service: {name: lictor-webhook, namespace: lictor, port: 443, path: /mutate/default}
@@ -5254,14 +5408,16 @@ webhooks:
         expression: "(!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') == ''"
       - name: has-a-network
         expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
+      - name: not-a-static-pod
+        expression: "!has(object.metadata.annotations) || !('kubernetes.io/config.mirror' in object.metadata.annotations)"
       - name: on-linux
         expression: >-
           (!has(object.spec.os) || object.spec.os.name != 'windows')
           && !(has(object.spec.nodeSelector) && 'kubernetes.io/os' in object.spec.nodeSelector
           && object.spec.nodeSelector['kubernetes.io/os'] == 'windows')
-  # Warns about fields of custom resources that are not applied, and about workloads whose pods will be rejected. It
-  # changes no object, and is listed here to share the caBundle. Statuses and Events have the same information, so
-  # nothing waits for an operator that is down.
+  # Warns about fields of custom resources that are not applied, about workloads whose pods will be rejected, and about
+  # operations that stop the mesh. It changes no object, and is listed here to share the caBundle. Nothing waits for an
+  # operator that is down.
   - name: resources.check.lictor.dev
     failurePolicy: Ignore
     admissionReviewVersions: [v1]
@@ -5275,6 +5431,27 @@ webhooks:
         scope: "*"
       - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
       - {apiGroups: [batch], apiVersions: [v1], resources: [cronjobs, jobs], operations: [CREATE, UPDATE], scope: Namespaced}
+      # The match conditions narrow these to the release's own objects.
+      - {apiGroups: [""], apiVersions: [v1], resources: [secrets], operations: [UPDATE], scope: Namespaced}
+      - {apiGroups: [""], apiVersions: [v1], resources: [namespaces], operations: [DELETE], scope: Cluster}
+      - {apiGroups: [""], apiVersions: [v1], resources: [pods/eviction], operations: [CREATE], scope: Namespaced}
+    matchConditions:
+      - name: only-services-of-gateways
+        expression: >-
+          request.resource.resource != 'services'
+          || has(oldObject.metadata.annotations) && 'lictor.dev/gateway' in oldObject.metadata.annotations
+      # Helm marks the Secret of its release before it deletes anything.
+      - name: only-the-uninstall
+        expression: >-
+          request.resource.resource != 'secrets'
+          || request.namespace == 'lictor' && request.name.startsWith('sh.helm.release.v1.lictor.v')
+          && has(object.metadata.labels) && 'status' in object.metadata.labels && object.metadata.labels['status'] == 'uninstalling'
+      - name: only-the-release-namespace
+        expression: request.resource.resource != 'namespaces' || oldObject.metadata.name == 'lictor'
+      - name: only-the-server
+        expression: >-
+          request.resource.resource != 'pods'
+          || request.namespace == 'lictor' && request.name == 'lictor-server-0'
     matchPolicy: Equivalent
     reinvocationPolicy: Never
     sideEffects: None

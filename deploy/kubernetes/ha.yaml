@@ -81,6 +81,21 @@ metadata:
     helm.sh/chart: lictor-0.5.0
 automountServiceAccountToken: false
 ---
+# Source: lictor/templates/ca-backup.yaml
+# The servers keep a copy of the mesh CA here. The chart creates this Secret so that an uninstall removes it.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: lictor-ca-backup
+  namespace: lictor
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: server
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.5.0
+---
 # Source: lictor/templates/operator.yaml
 apiVersion: v1
 kind: ConfigMap
@@ -164,7 +179,7 @@ data:
         "runAsUser": 65532,
         "startupFailureSeconds": 600,
         "transparentProxy": {
-          "enabled": false,
+          "enabled": true,
           "overwriteProbes": true
         }
       },
@@ -233,6 +248,8 @@ metadata:
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: lictor-0.5.0
+  # The records belong to the servers' data, which survives an uninstall.
+  annotations: {helm.sh/resource-policy: keep}
 ---
 # Source: lictor/templates/roots.yaml
 # The servers write the mesh root certificates to the key roots.pem. The operator copies them to the namespaces that
@@ -292,7 +309,9 @@ data:
       "disable_keyring_file": true,
       "domain": "consul",
       "kubernetes": {
+        "ca_backup_secret": "lictor-ca-backup",
         "enabled": true,
+        "identify_callers": true,
         "namespace": "lictor",
         "operator_service_account": "lictor/lictor-operator",
         "roots_config_map": "lictor-roots"
@@ -365,6 +384,8 @@ metadata:
 spec:
   group: lictor.dev
   names:
+    categories:
+    - lictor
     kind: GatewayAccessPolicy
     listKind: GatewayAccessPolicyList
     plural: gatewayaccesspolicies
@@ -646,6 +667,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: IngressGateway
     listKind: IngressGatewayList
     plural: ingressgateways
@@ -666,9 +689,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -1293,7 +1320,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -1352,6 +1379,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: JWTProvider
     listKind: JWTProviderList
     plural: jwtproviders
@@ -1372,9 +1401,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -1612,7 +1645,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -1673,6 +1706,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: Mesh
     listKind: MeshList
     plural: meshes
@@ -1691,9 +1726,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -1840,7 +1879,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -1902,6 +1941,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ProxyDefaults
     listKind: ProxyDefaultsList
     plural: proxydefaults
@@ -1922,9 +1963,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -2094,7 +2139,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -2156,6 +2201,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: Registration
     listKind: RegistrationList
     plural: registrations
@@ -2174,9 +2221,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -2513,7 +2564,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -2574,6 +2625,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ServiceDefaults
     listKind: ServiceDefaultsList
     plural: servicedefaults
@@ -2594,9 +2647,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -3055,7 +3112,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -3114,6 +3171,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ServiceIntentions
     listKind: ServiceIntentionsList
     plural: serviceintentions
@@ -3134,9 +3193,17 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
+      type: string
+    - description: The protected service
+      jsonPath: .spec.destination.name
+      name: Destination
       type: string
     name: v1alpha1
     schema:
@@ -3416,11 +3483,11 @@ spec:
             - sources
             type: object
           status:
-            description: Sync status of the object.
+            description: Sync status of the intentions.
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -3450,6 +3517,14 @@ spec:
                       type: string
                   type: object
                 maxItems: 64
+                type: array
+              emergencyDenies:
+                description: Sources that `lictor intention create -deny` has denied,
+                  whatever this object says.
+                items:
+                  maxLength: 4096
+                  type: string
+                maxItems: 100000
                 type: array
               lastSyncedTime:
                 description: Time of the last successful sync, in RFC 3339 format.
@@ -3481,6 +3556,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ServiceResolver
     listKind: ServiceResolverList
     plural: serviceresolvers
@@ -3501,9 +3578,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -3781,7 +3862,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -3840,6 +3921,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ServiceRouter
     listKind: ServiceRouterList
     plural: servicerouters
@@ -3860,9 +3943,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -4110,7 +4197,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -4169,6 +4256,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: ServiceSplitter
     listKind: ServiceSplitterList
     plural: servicesplitters
@@ -4189,9 +4278,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -4304,7 +4397,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -4365,6 +4458,8 @@ metadata:
 spec:
   group: consul.hashicorp.com
   names:
+    categories:
+    - lictor
     kind: TerminatingGateway
     listKind: TerminatingGatewayList
     plural: terminatinggateways
@@ -4385,9 +4480,13 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: Whether all fields are applied
+    - description: Whether the object is enforced
       jsonPath: .status.conditions[?(@.type=="Effective")].status
       name: Effective
+      type: string
+    - description: Why the object is not effective
+      jsonPath: .status.conditions[?(@.status=="False")].reason
+      name: Reason
       type: string
     name: v1alpha1
     schema:
@@ -4462,7 +4561,7 @@ spec:
             properties:
               conditions:
                 description: '`Synced` reports whether the servers store the object.
-                  `Effective` reports whether all of its fields are applied.'
+                  `Effective` reports whether it is enforced.'
                 items:
                   description: A standard Kubernetes status condition.
                   properties:
@@ -4554,6 +4653,8 @@ rules:
   # Registration reads pods, their Services, and the region and zone of their nodes. The cluster name is derived from
   # the UID of kube-system.
   - {apiGroups: [""], resources: [pods, services, namespaces, nodes], verbs: [list, watch]}
+  # Fit the sidecar's resources to the namespace, and warn if an injected pod does not fit.
+  - {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list, watch]}
   # Replace pods that missed their sidecar or the CNI plugin.
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   # Copy the mesh root certificates to every namespace that allows injection. resourceNames can restrict create here,
@@ -4582,6 +4683,10 @@ rules:
     resourceNames: ["lictor:lictor-operator","lictor:lictor-server","lictor:lictor-cleanup"]
     verbs: [patch, delete]
   - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterroles]
+    resourceNames: ["lictor:lictor-view", "lictor:lictor-edit"]
+    verbs: [patch, delete]
+  - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, rolebindings]
     resourceNames: ["lictor:lictor-operator-dns", "lictor:lictor-cleanup-dns"]
     verbs: [patch, delete]
@@ -4604,6 +4709,45 @@ metadata:
     helm.sh/chart: lictor-0.5.0
 rules:
   - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+  # Name the callers that have no sidecar.
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+---
+# Source: lictor/templates/user-rbac.yaml
+# Kubernetes adds these rules to its roles view, edit and admin.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: lictor:lictor-view
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: user-role
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.5.0
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+  - {apiGroups: [consul.hashicorp.com], resources: [exportedservices, ingressgateways, jwtproviders, meshes, peeringacceptors, peeringdialers, proxydefaults, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways, registrations], verbs: [get, list, watch]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [get, list, watch]}
+---
+# Source: lictor/templates/user-rbac.yaml
+# The operator applies the kinds that affect the whole mesh only in the administrators' namespaces. Registrations stay
+# read-only, as Endpoints do, because they send calls to any address.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: lictor:lictor-edit
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: user-role
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.5.0
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+rules:
+  - {apiGroups: [consul.hashicorp.com], resources: [exportedservices, ingressgateways, jwtproviders, meshes, peeringacceptors, peeringdialers, proxydefaults, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways], verbs: [create, delete, deletecollection, patch, update]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [create, delete, deletecollection, patch, update]}
 ---
 # Source: lictor/templates/cleanup-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -4728,6 +4872,10 @@ rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, get, list, patch, watch]}
   # A starting server detects lost or older data.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-checkpoint], verbs: [get]}
+  # Keep a copy of the mesh CA.
+  - {apiGroups: [""], resources: [secrets], resourceNames: [lictor-ca-backup], verbs: [get, patch]}
+  # The copy is safe to use only with the revocations of deleted pods.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-security-records], verbs: [get]}
   # A terminating server detects a scale-down. A single server has this rule too, because a rollback to one server
   # replaces this Role before the other servers terminate.
   - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [lictor-server], verbs: [get]}
@@ -4931,7 +5079,7 @@ spec:
         app.kubernetes.io/instance: lictor
         app.kubernetes.io/component: operator
       annotations:
-        lictor.dev/config-checksum: 636c4d33fa4563d60c089bc49e5a2ee1cd6b2d543fed5a9d170b32227b1fa742
+        lictor.dev/config-checksum: 070180e3f3eda2840a0672d3d74657474266c9e8bbefcb054c2c1cb75b01b82d
         consul.hashicorp.com/connect-inject: "false"
     spec:
       serviceAccountName: lictor-operator
@@ -5036,7 +5184,7 @@ spec:
         app.kubernetes.io/instance: lictor
         app.kubernetes.io/component: server
       annotations:
-        lictor.dev/config-checksum: bd43dfaa034d20a4f252e437ef1f8449f26154dfaa0f9422cec7e45d91116b76
+        lictor.dev/config-checksum: 9787606c94c12a52b07312b2c300eda2f50c892e53a899042bf3efb33fde236d
         lictor.dev/leaves-on-scale-down: "true"
         consul.hashicorp.com/connect-inject: "false"
     spec:
@@ -5081,6 +5229,7 @@ spec:
             - agent
             - -config-file=/etc/lictor/server.json
             - -config-file=/etc/lictor-keys/gossip.json
+            - -hcl=kubernetes { optional_encryption_key_file = "/etc/lictor-encryption/keys" }
             - -node=$(POD_NAME)
             - -advertise=$(POD_IP)
           env:
@@ -5132,6 +5281,7 @@ spec:
             - {name: config, mountPath: /etc/lictor, readOnly: true}
             - {name: keys, mountPath: /etc/lictor-keys, readOnly: true}
             - {name: data, mountPath: /data}
+            - {name: encryption-key, mountPath: /etc/lictor-encryption, readOnly: true}
       volumes:
         - name: config
           configMap: {name: lictor-server}
@@ -5146,6 +5296,8 @@ spec:
                     - {key: server.pem, path: server.pem}
                     - {key: server-key.pem, path: server-key.pem}
                     - {key: gossip.json, path: gossip.json}
+        - name: encryption-key
+          secret: {secretName: "lictor-encryption-key", defaultMode: 288, items: [{key: keys, path: keys}], optional: true}
   # Immutable. To change the volumes, follow docs/kubernetes/upgrade.md.
   volumeClaimTemplates:
     - apiVersion: v1
@@ -5157,8 +5309,8 @@ spec:
         resources: {requests: {storage: 1Gi}}
 ---
 # Source: lictor/templates/webhook.yaml
-# The operator maintains caBundle. While the operator is down, only pods with the injection annotation are rejected,
-# unless connectInject.failurePolicy is Fail.
+# The operator maintains caBundle. While the operator is down, the API server rejects only the pods that would get a
+# sidecar. The release's namespace and kube-system are never selected, so the chart's own pods can always start.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
@@ -5210,7 +5362,7 @@ webhooks:
       - name: asked
         expression: "!((!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') in ['', '0', 'f', 'F', 'FALSE', 'false', 'False'])"
   - name: namespaces.injector.lictor.dev
-    failurePolicy: Ignore
+    failurePolicy: Fail
     admissionReviewVersions: [v1]
     clientConfig:
       service: {name: lictor-webhook, namespace: lictor, port: 443, path: /mutate/default}
@@ -5256,13 +5408,15 @@ webhooks:
         expression: "(!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') == ''"
       - name: has-a-network
         expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
+      - name: not-a-static-pod
+        expression: "!has(object.metadata.annotations) || !('kubernetes.io/config.mirror' in object.metadata.annotations)"
       - name: on-linux
         expression: >-
           (!has(object.spec.os) || object.spec.os.name != 'windows')
           && !(has(object.spec.nodeSelector) && 'kubernetes.io/os' in object.spec.nodeSelector
           && object.spec.nodeSelector['kubernetes.io/os'] == 'windows')
   - name: others.injector.lictor.dev
-    failurePolicy: Ignore
+    failurePolicy: Fail
     admissionReviewVersions: [v1]
     clientConfig:
       service: {name: lictor-webhook, namespace: lictor, port: 443, path: /mutate/default}
@@ -5310,14 +5464,16 @@ webhooks:
         expression: "(!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') == ''"
       - name: has-a-network
         expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
+      - name: not-a-static-pod
+        expression: "!has(object.metadata.annotations) || !('kubernetes.io/config.mirror' in object.metadata.annotations)"
       - name: on-linux
         expression: >-
           (!has(object.spec.os) || object.spec.os.name != 'windows')
           && !(has(object.spec.nodeSelector) && 'kubernetes.io/os' in object.spec.nodeSelector
           && object.spec.nodeSelector['kubernetes.io/os'] == 'windows')
-  # Warns about fields of custom resources that are not applied, and about workloads whose pods will be rejected. It
-  # changes no object, and is listed here to share the caBundle. Statuses and Events have the same information, so
-  # nothing waits for an operator that is down.
+  # Warns about fields of custom resources that are not applied, about workloads whose pods will be rejected, and about
+  # operations that stop the mesh. It changes no object, and is listed here to share the caBundle. Nothing waits for an
+  # operator that is down.
   - name: resources.check.lictor.dev
     failurePolicy: Ignore
     admissionReviewVersions: [v1]
@@ -5331,6 +5487,26 @@ webhooks:
         scope: "*"
       - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
       - {apiGroups: [batch], apiVersions: [v1], resources: [cronjobs, jobs], operations: [CREATE, UPDATE], scope: Namespaced}
+      # The match conditions narrow these to the release's own objects.
+      - {apiGroups: [""], apiVersions: [v1], resources: [secrets], operations: [UPDATE], scope: Namespaced}
+      - {apiGroups: [""], apiVersions: [v1], resources: [namespaces], operations: [DELETE], scope: Cluster}
+    matchConditions:
+      - name: only-services-of-gateways
+        expression: >-
+          request.resource.resource != 'services'
+          || has(oldObject.metadata.annotations) && 'lictor.dev/gateway' in oldObject.metadata.annotations
+      # Helm marks the Secret of its release before it deletes anything.
+      - name: only-the-uninstall
+        expression: >-
+          request.resource.resource != 'secrets'
+          || request.namespace == 'lictor' && request.name.startsWith('sh.helm.release.v1.lictor.v')
+          && has(object.metadata.labels) && 'status' in object.metadata.labels && object.metadata.labels['status'] == 'uninstalling'
+      - name: only-the-release-namespace
+        expression: request.resource.resource != 'namespaces' || oldObject.metadata.name == 'lictor'
+      - name: only-the-server
+        expression: >-
+          request.resource.resource != 'pods'
+          || request.namespace == 'lictor' && request.name == 'lictor-server-0'
     matchPolicy: Equivalent
     reinvocationPolicy: Never
     sideEffects: None

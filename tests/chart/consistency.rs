@@ -92,7 +92,10 @@ fn roles_are_bound_and_have_no_wildcards() {
             "Role" | "ClusterRole" => {
                 let binding =
                     format!("{set}: {}", title(object).replacen("Role/", "RoleBinding/", 1));
-                assert!(titles.contains(binding.as_str()), "{name} has no {binding}");
+                // Kubernetes aggregates these roles into its own.
+                let is_aggregated =
+                    object["metadata"]["labels"]["app.kubernetes.io/component"] == "user-role";
+                assert_ne!(titles.contains(binding.as_str()), is_aggregated, "{name}: {binding}");
                 let rules = serde_yaml::to_string(&object["rules"]).expect("YAML");
                 assert!(!rules.contains('*'), "{name}: {rules}");
             }

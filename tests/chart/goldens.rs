@@ -74,11 +74,12 @@ fn templates_use_no_nondeterministic_functions() {
         for action in text.split("{{").skip(1).filter_map(|rest| rest.split("}}").next()) {
             for word in action.split(|c: char| !c.is_alphanumeric()) {
                 // The scale-down check can reject an upgrade, but renders nothing.
-                // The install notes are not part of the manifests.
+                // The install notes, with their list from `_protection.tpl`, are not manifests.
                 // The cleanup role is needed once, so a later render may omit it.
                 let is_exempt = (matches!(word, "lookup" | "Capabilities")
                     && path.ends_with("/_gateway-cleanup.tpl"))
                     || (word == "lookup" && path.ends_with("/_scale-down.tpl"))
+                    || (word == "lookup" && path.ends_with("/_protection.tpl"))
                     || (word == "Capabilities" && path.ends_with("/NOTES.txt"));
                 let is_allowed = is_exempt || !forbidden.contains(&word);
                 assert!(is_allowed, "{path} uses {word} in {{{{{action}}}}}");

@@ -20,6 +20,7 @@ mod peering;
 mod platforms;
 mod pod_security;
 mod profile;
+mod protection;
 mod released;
 mod request_alert;
 mod rights;

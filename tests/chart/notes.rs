@@ -32,17 +32,13 @@ fn install_notes_with_api(helm: &Path, settings: &str, api: &str) -> String {
 #[ignore = "needs helm"]
 fn differing_defaults_are_named_until_the_value_is_set() {
     let helm = helm();
-    let transparent = "connectInject.transparentProxy.defaultEnabled";
     for (base, says, setting) in [
-        ("connectInject.enabled=true", transparent, &*format!("{transparent}=false")),
-        ("connectInject.enabled=true", transparent, &*format!("{transparent}=true")),
         ("ui.enabled=true", "ACLs are always on", "global.acls.manageSystemACLs=true"),
         ("ui.enabled=true", "mesh.defaultIntention=allow", "mesh.defaultIntention=allow"),
         ("ui.enabled=true", ":8501, and port 8500 is closed", "global.tls.enabled=true"),
         ("ui.enabled=true", "1Gi instead of 10Gi", "server.storage=10Gi"),
-        ("connectInject.default=true", "failurePolicy=Fail", "connectInject.failurePolicy=Fail"),
         ("syncCatalog.enabled=true", "creates no Kubernetes Services", "syncCatalog.toK8S=false"),
-        (&*format!("{transparent}=true"), "do not redirect DNS", "dns.coredns.manage=true"),
+        ("ui.enabled=true", "do not redirect DNS", "dns.coredns.manage=true"),
     ] {
         let unset = install_notes(&helm, base);
         assert!(unset.contains(says), "{says}: {unset}");
@@ -91,7 +87,7 @@ fn template_output_lists_differing_defaults_without_notes() {
     let helm = helm();
     for setting in ["--set=connectInject.enabled=true", "--set=global.acls.manageSystemACLs=true"] {
         let render = run(&helm, "template", "default", &[setting]).expect(setting);
-        assert!(render.contains("#   - The transparent proxy is off"), "{setting}");
+        assert!(render.contains("#   - TLS is always on"), "{setting}");
         assert!(!render.contains("# Notes on your values"), "{setting}");
     }
 }

@@ -114,7 +114,9 @@ fn dual_stack_applies_to_services_and_listeners() {
 #[test]
 #[ignore = "needs helm"]
 fn openshift_pods_set_no_user_id() {
-    let objects = render_with("global.openshift.enabled=true");
+    let objects = render_with(
+        "global.openshift.enabled=true,connectInject.transparentProxy.defaultEnabled=false",
+    );
     for pod in objects.iter().filter_map(pod) {
         let all = serde_yaml::to_string(pod).expect("YAML");
         assert!(!all.contains("runAsUser") && !all.contains("fsGroup:"), "{all}");
@@ -194,7 +196,7 @@ fn pods_without_opt_in_do_not_depend_on_webhook() {
                 match text(&webhook["clientConfig"]["service"]["path"]) {
                     "/mutate" => ("Fail", &["asked"]),
                     "/check" => ("Ignore", &[]),
-                    _ => ("Ignore", &["not-asked", "has-a-network", "on-linux"]),
+                    _ => ("Fail", &["not-asked", "has-a-network", "not-a-static-pod", "on-linux"]),
                 };
             assert_eq!(text(&webhook["failurePolicy"]), policy, "{setting}");
             for name in needed {

@@ -98,12 +98,14 @@ fn operator_has_exactly_required_permissions() {
         "endpointslices: list watch",
         "events: create",
         "leases: create",
+        "limitranges: list watch",
         "mutatingwebhookconfigurations: list",
         "namespaces mesh-system: get",
         "namespaces: list watch",
         "nodes: list watch",
         "pods: list watch",
         "pods/eviction: create",
+        "resourcequotas: list watch",
         "services: list watch",
         "serviceintentions: patch",
     ];
@@ -143,6 +145,9 @@ fn operator_has_exactly_required_permissions() {
             for kind in ["clusterroles", "clusterrolebindings"] {
                 lines.push(format!("{kind} mesh-system:{fullname}-{component}: delete patch"));
             }
+        }
+        for role in ["view", "edit"] {
+            lines.push(format!("clusterroles mesh-system:{fullname}-{role}: delete patch"));
         }
         for component in ["cleanup", "operator"] {
             for kind in ["roles", "rolebindings"] {
@@ -234,8 +239,10 @@ fn cleanup_permissions_survive_uninstall() {
     };
     for (name, object) in shipped.iter().filter(|(name, _)| !name.starts_with("example")) {
         let is_account = name.contains("ServiceAccount/") && name.ends_with("-operator");
-        let is_needed =
-            is_account || name.contains("-cleanup") || reviewers.contains(&name.as_str());
+        let is_needed = is_account
+            || name.contains("-cleanup")
+            || name.ends_with("-security-records")
+            || reviewers.contains(&name.as_str());
         if !name.contains("CustomResourceDefinition/") {
             assert_eq!(is_kept(object), is_needed, "{name}");
         }
@@ -248,9 +255,12 @@ fn servers_have_exactly_required_permissions() {
     let one = [
         "configmaps lictor-checkpoint: get",
         "configmaps lictor-roots: create get list patch watch",
+        "configmaps lictor-security-records: get",
+        "pods: list",
+        "secrets lictor-ca-backup: get patch",
         "statefulsets/scale lictor-server: get",
         "tokenreviews: create",
     ];
     assert_permissions("default", "lictor-server", &one);
-    assert_permissions("ha", "lictor-server", &[&one[..], &["pods: list"]].concat());
+    assert_permissions("ha", "lictor-server", &one);
 }

@@ -10,6 +10,7 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- include "lictor.dropDisabledGateways" . }}
 {{- include "lictor.convertConsulValues" . }}
 {{- include "lictor.applyProfile" (list . $given) }}
+{{- include "lictor.applyProtection" . }}
 {{- include "lictor.noteUnusedNamespaces" (list . $given) }}
 {{- include "lictor.prepareGatewayAPI" (list . $given) }}
 {{- include "lictor.checkKeys" (list . $given) }}
@@ -23,7 +24,7 @@ unknown keys are checked here too, and one run reports them together with the un
 {{- with .Values.report.errors }}
 {{- fail (printf "these values are not supported; change or remove them:\n  %s\n" (join "\n  " .)) }}
 {{- end }}
-{{- include "lictor.noteConsulDefaults" (list . $given) }}
+{{- include "lictor.noteConsulDefaults" . }}
 {{- end }}
 
 {{/* Reports the keys of refused.yaml that are in use, and unknown keys: (list . VALUES_AS_GIVEN). */}}

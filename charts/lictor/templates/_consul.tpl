@@ -19,7 +19,6 @@
 {{- end }}
 {{- $_ := set $global "datacenter" (lower $global.datacenter) }}
 {{- $_ := set $inject "k8sDenyNamespaces" (compact $inject.k8sDenyNamespaces) }}
-{{- $_ := set $inject.transparentProxy "defaultEnabled" ($inject.transparentProxy.defaultEnabled | default false) }}
 {{- if eq (toString $global.acls.manageSystemACLs) "false" }}
 {{- include "lictor.note" (list . "global.acls.manageSystemACLs is false, but ACLs are always on: clients need a token for everything except catalog reads") }}
 {{- end }}
@@ -162,16 +161,13 @@ checks can run. */}}
 {{- end }}
 {{- end }}
 
-{{/* Lists the defaults that differ from Consul's chart and that affect this release: (list . VALUES_AS_GIVEN). */}}
+{{/* Lists the defaults that differ from Consul's chart and that affect this release. */}}
 {{- define "lictor.noteConsulDefaults" -}}
-{{- $root := index . 0 }}
+{{- $root := . }}
 {{- $values := $root.Values }}
 {{- $inject := $values.connectInject }}
 {{- $servers := include "lictor.on" (list $root $values.server.enabled) }}
 {{- $lines := list }}
-{{- if and $inject.enabled (not $inject.transparentProxy.defaultEnabled) (kindIs "invalid" (dig "connectInject" "transparentProxy" "defaultEnabled" nil (index . 1))) }}
-{{- $lines = append $lines "The transparent proxy is off, so calls to Kubernetes Services bypass mTLS and intentions. To turn it on, set connectInject.transparentProxy.defaultEnabled=true." }}
-{{- end }}
 {{- if and $servers (not $values.global.acls.manageSystemACLs) }}
 {{- $lines = append $lines "ACLs are always on. Clients need a token for everything except catalog reads; see docs/kubernetes/tokens.md." }}
 {{- if and $inject.enabled (eq $values.mesh.defaultIntention "deny") }}
@@ -183,9 +179,6 @@ checks can run. */}}
 {{- if and (include "lictor.uiService" $root) $values.ui.ingress.enabled (not (toJson $values.ui.ingress.annotations | lower | contains "https")) }}
 {{- $lines = append $lines "The ingress controller must connect to the UI with HTTPS. Most controllers need an entry in ui.ingress.annotations for that." }}
 {{- end }}
-{{- end }}
-{{- if and $inject.enabled $inject.default (eq $inject.failurePolicy "Ignore") }}
-{{- $lines = append $lines "Pods start without a sidecar while the operator is down. To reject them instead, set connectInject.failurePolicy=Fail." }}
 {{- end }}
 {{- if and $servers $inject.enabled $inject.transparentProxy.defaultEnabled (not $values.dns.coredns.manage) }}
 {{- $lines = append $lines (printf "Sidecars do not redirect DNS queries. To resolve NAME.virtual.%s in pods, set dns.coredns.manage=true." $values.global.domain) }}

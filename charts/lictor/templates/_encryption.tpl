@@ -7,15 +7,26 @@ or uninstall changes it. */}}
 {{- if toJson $extra | lower | replace "_" "" | regexMatch `"caencryptionkeyfile":"[^"]` }}true{{ end }}
 {{- end }}
 
-{{/* The name of the Secret that the operator creates, or nothing. */}}
-{{- define "lictor.generatedKeySecret" -}}
+{{/* The name of the release's own Secret, or nothing if the values supply a key. */}}
+{{- define "lictor.ownKeySecret" -}}
 {{- $isSupplied := or .Values.server.encryptionKeySecret (include "lictor.hasOwnKeyFile" .) }}
-{{- if and (include "lictor.isStrict" .) (include "lictor.on" (list . .Values.server.enabled)) (not $isSupplied) }}
+{{- if and (include "lictor.on" (list . .Values.server.enabled)) (not $isSupplied) }}
 {{- include "lictor.fullname" . }}-encryption-key
 {{- end }}
 {{- end }}
 
-{{/* The name of the Secret that the servers mount, or nothing. */}}
+{{/* The name of the Secret that the operator creates, or nothing. */}}
+{{- define "lictor.generatedKeySecret" -}}
+{{- if include "lictor.isStrict" . }}{{ include "lictor.ownKeySecret" . }}{{ end }}
+{{- end }}
+
+{{/* The name of the Secret that the servers use if it exists, or nothing. It exists after a rollback from the strict
+profile, which leaves the data encrypted. */}}
+{{- define "lictor.optionalKeySecret" -}}
+{{- if not (include "lictor.isStrict" .) }}{{ include "lictor.ownKeySecret" . }}{{ end }}
+{{- end }}
+
+{{/* The name of the Secret that the servers require, or nothing. */}}
 {{- define "lictor.encryptionKeySecret" -}}
 {{- .Values.server.encryptionKeySecret | default (include "lictor.generatedKeySecret" .) }}
 {{- end }}
@@ -29,7 +40,7 @@ or uninstall changes it. */}}
 server.encryptionKeySecret and connect.ca_encryption_key_file in server.extraConfig are both set: remove one of them
 {{- else if not (or $named $file) }}
 {{- range dig "spec" "template" "spec" "volumes" list (index . 1 | default dict) }}
-{{- if and (eq .name "encryption-key") (ne (dig "secret" "secretName" "" .) (include "lictor.generatedKeySecret" $root)) }}
+{{- if and (eq .name "encryption-key") (ne (dig "secret" "secretName" "" .) (include "lictor.ownKeySecret" $root)) }}
 {{- printf "the installed servers need the Secret %[1]s to read their data: set server.encryptionKeySecret=%[1]s" .secret.secretName }}
 {{- end }}
 {{- end }}

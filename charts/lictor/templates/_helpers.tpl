@@ -112,6 +112,12 @@ imagePullPolicy: {{ . }}
 {{- end }}
 {{- end }}
 
+{{/* Namespace of the CNI plugin's DaemonSet, or nothing if the release has none. */}}
+{{- define "lictor.cniNamespace" -}}
+{{- $inject := .Values.connectInject }}
+{{- if and $inject.enabled $inject.cni.enabled }}{{ $inject.cni.namespace | default .Release.Namespace }}{{ end }}
+{{- end }}
+
 {{/* Namespaces whose pods are never injected, as a YAML list. */}}
 {{- define "lictor.excludedNamespaces" -}}
 {{- concat (list "kube-system" "kube-public" "kube-node-lease" .Release.Namespace) (.Values.connectInject.k8sDenyNamespaces | default list) | uniq | toYaml }}

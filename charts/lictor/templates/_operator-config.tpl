@@ -79,8 +79,8 @@
 {{- with $inject.hookSources }}
 {{- $_ := set $sidecar "hookSources" . }}
 {{- end }}
-{{- if include "lictor.isStrict" . }}
-{{- $_ := set $config "requireSecurityRecords" true }}
+{{- with include "lictor.cniNamespace" . }}
+{{- $_ := set $config "cniNamespace" . }}
 {{- end }}
 {{- with include "lictor.generatedKeySecret" . }}
 {{- $_ := set $config.servers "encryptionKeySecret" . }}

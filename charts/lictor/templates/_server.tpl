@@ -1,5 +1,10 @@
 {{/* Helpers for the server pods. */}}
 
+{{/* Not empty if the release has exactly one server. */}}
+{{- define "lictor.hasOneServer" -}}
+{{- if and (include "lictor.on" (list . .Values.server.enabled)) (eq (int .Values.server.replicas) 1) }}true{{ end }}
+{{- end }}
+
 {{/* Prefers a separate node for each server. */}}
 {{- define "lictor.serversApart" -}}
 podAntiAffinity:

@@ -44,6 +44,11 @@ rules:
     resourceNames: [{{ $name }}, "{{ $cluster }}-dns"]
     verbs: [patch, delete]
   - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [{{ $operator }}], verbs: [patch]}
+  {{- if include "lictor.cniNamespace" . }}
+  # Delete the CNI plugin, which can be in another namespace than the deleted one.
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [{{ $fullname }}-cni], verbs: [delete]}
+  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [{{ $fullname }}-cni], verbs: [delete]}
+  {{- end }}
   {{- if $elsewhere }}
   # Delete the objects that let external servers review the operator's token.
   - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [{{ $fullname }}-server], verbs: [patch, delete]}

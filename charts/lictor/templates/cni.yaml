@@ -1,7 +1,6 @@
-{{- with .Values.connectInject.cni }}
-{{- if and .enabled $.Values.connectInject.enabled }}
+{{- with $namespace := include "lictor.cniNamespace" . }}
+{{- with $.Values.connectInject.cni }}
 {{- $name := printf "%s-cni" (include "lictor.fullname" $) }}
-{{- $namespace := .namespace | default $.Release.Namespace }}
 {{- $command := list "/lictor-sidecar" "install-cni" "--bin-dir=/host/cni/bin" "--net-dir=/host/cni/net.d" }}
 # This account has no permissions. It exists so that admission policies can exempt the installer.
 apiVersion: v1

@@ -57,8 +57,13 @@ spec:
     {{- range .ports }}
     - {name: gateway-{{ int .port }}, port: {{ int .port }}, targetPort: gateway-{{ int .containerPort }}{{ with .nodePort }}, nodePort: {{ int . }}{{ end }}}
     {{- end }}
-  {{- with include "lictor.yaml" (list $ (printf "%s.service.additionalSpec" .path) (.service).additionalSpec "map") }}
-  {{- . | nindent 2 }}
+  {{- $spec := include "lictor.yaml" (list $ (printf "%s.service.additionalSpec" .path) (.service).additionalSpec "map") | fromYaml }}
+  {{- if and .sourceCIDRs (has (.service).type (list "LoadBalancer" "NodePort")) }}
+  {{- /* With the policy Cluster, the gateway would check the address of a node instead of the client's. */}}
+  {{- $spec = merge $spec (dict "externalTrafficPolicy" "Local") }}
+  {{- end }}
+  {{- with $spec }}
+  {{- toYaml . | nindent 2 }}
   {{- end }}
 ---
 apiVersion: apps/v1

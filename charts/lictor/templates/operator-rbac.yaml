@@ -16,6 +16,8 @@ rules:
   # Registration reads pods, their Services, and the region and zone of their nodes. The cluster name is derived from
   # the UID of kube-system.
   - {apiGroups: [""], resources: [pods, services, namespaces, nodes], verbs: [list, watch]}
+  # Fit the sidecar's resources to the namespace, and warn if an injected pod does not fit.
+  - {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list, watch]}
   {{- if include "lictor.replacesPods" . }}
   # Replace pods that missed their sidecar or the CNI plugin.
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
@@ -46,6 +48,10 @@ rules:
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterroles, clusterrolebindings]
     resourceNames: {{ toJson $roles }}
+    verbs: [patch, delete]
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterroles]
+    resourceNames: ["{{ .Release.Namespace }}:{{ $fullname }}-view", "{{ .Release.Namespace }}:{{ $fullname }}-edit"]
     verbs: [patch, delete]
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, rolebindings]

@@ -123,7 +123,5 @@ metadata:
   name: lictor-security-records
   namespace: {{ .Release.Namespace }}
   labels: {{- include "lictor.labels" (list . "operator") | nindent 4 }}
-  {{- if include "lictor.isStrict" . }}
   # The records belong to the servers' data, which survives an uninstall.
   annotations: {helm.sh/resource-policy: keep}
-  {{- end }}

@@ -86,6 +86,10 @@ spec:
             - -config-dir=/consul/userconfig/{{ .name }}
             {{- end }}
             {{- end }}
+            {{- if include "lictor.optionalKeySecret" $ }}
+            {{- /* An argument, because during an upgrade a restarted server of the previous version reads the new ConfigMap. */}}
+            - -hcl=kubernetes { optional_encryption_key_file = "/etc/lictor-encryption/keys" }
+            {{- end }}
             - -node=$(POD_NAME)
             - -advertise=$(POD_IP)
           env:
@@ -147,7 +151,7 @@ spec:
             - {name: config, mountPath: /etc/lictor, readOnly: true}
             - {name: keys, mountPath: /etc/lictor-keys, readOnly: true}
             - {name: data, mountPath: /data}
-            {{- if include "lictor.encryptionKeySecret" $ }}
+            {{- if or (include "lictor.encryptionKeySecret" $) (include "lictor.optionalKeySecret" $) }}
             - {name: encryption-key, mountPath: /etc/lictor-encryption, readOnly: true}
             {{- end }}
             {{- range .extraVolumes }}
@@ -163,6 +167,10 @@ spec:
         {{- with include "lictor.encryptionKeySecret" $ }}
         - name: encryption-key
           secret: {secretName: {{ quote . }}, defaultMode: 288, items: [{key: keys, path: keys}]}
+        {{- end }}
+        {{- with include "lictor.optionalKeySecret" $ }}
+        - name: encryption-key
+          secret: {secretName: {{ quote . }}, defaultMode: 288, items: [{key: keys, path: keys}], optional: true}
         {{- end }}
         {{- range .extraVolumes }}
         - name: userconfig-{{ .name }}

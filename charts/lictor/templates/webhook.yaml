@@ -13,8 +13,8 @@ spec:
   ports:
     - {name: webhook, port: 443, targetPort: webhook}
 ---
-# The operator maintains caBundle. While the operator is down, only pods with the injection annotation are rejected,
-# unless connectInject.failurePolicy is Fail.
+# The operator maintains caBundle. While the operator is down, the API server rejects only the pods that would get a
+# sidecar. The release's namespace and kube-system are never selected, so the chart's own pods can always start.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
@@ -60,9 +60,9 @@ webhooks:
     failurePolicy: {{ .Values.connectInject.failurePolicy }}
     {{- include "lictor.injector" (list . "/mutate/default" $others) | nindent 4 }}
       {{- include "lictor.injectable" . | nindent 6 }}
-  # Warns about fields of custom resources that are not applied, and about workloads whose pods will be rejected. It
-  # changes no object, and is listed here to share the caBundle. Statuses and Events have the same information, so
-  # nothing waits for an operator that is down.
+  # Warns about fields of custom resources that are not applied, about workloads whose pods will be rejected, and about
+  # operations that stop the mesh. It changes no object, and is listed here to share the caBundle. Nothing waits for an
+  # operator that is down.
   - name: resources.check.lictor.dev
     failurePolicy: Ignore
     admissionReviewVersions: [v1]
@@ -77,6 +77,12 @@ webhooks:
       {{- if .Values.connectInject.enabled }}
       - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
       - {apiGroups: [batch], apiVersions: [v1], resources: [cronjobs, jobs], operations: [CREATE, UPDATE], scope: Namespaced}
+      # The match conditions narrow these to the release's own objects.
+      - {apiGroups: [""], apiVersions: [v1], resources: [secrets], operations: [UPDATE], scope: Namespaced}
+      - {apiGroups: [""], apiVersions: [v1], resources: [namespaces], operations: [DELETE], scope: Cluster}
+      {{- if include "lictor.hasOneServer" . }}
+      - {apiGroups: [""], apiVersions: [v1], resources: [pods/eviction], operations: [CREATE], scope: Namespaced}
+      {{- end }}
       {{- end }}
     {{- if .Values.gatewayAPI.enabled }}
       # Rejects the edits that would stop a serving Gateway.
@@ -86,15 +92,27 @@ webhooks:
         operations: [UPDATE]
         scope: "*"
       - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [UPDATE], scope: Namespaced}
+    {{- else if .Values.gatewayAPI.meshRoutes }}
+      # Rejects the edits that would stop a serving route.
+      - {apiGroups: [gateway.networking.k8s.io], apiVersions: ["*"], resources: [grpcroutes, httproutes], operations: [UPDATE], scope: Namespaced}
+    {{- end }}
     matchConditions:
       - name: only-services-of-gateways
         expression: >-
           request.resource.resource != 'services'
           || has(oldObject.metadata.annotations) && 'lictor.dev/gateway' in oldObject.metadata.annotations
-    {{- else if .Values.gatewayAPI.meshRoutes }}
-      # Rejects the edits that would stop a serving route.
-      - {apiGroups: [gateway.networking.k8s.io], apiVersions: ["*"], resources: [grpcroutes, httproutes], operations: [UPDATE], scope: Namespaced}
-    {{- end }}
+      # Helm marks the Secret of its release before it deletes anything.
+      - name: only-the-uninstall
+        expression: >-
+          request.resource.resource != 'secrets'
+          || request.namespace == '{{ .Release.Namespace }}' && request.name.startsWith('sh.helm.release.v1.{{ .Release.Name }}.v')
+          && has(object.metadata.labels) && 'status' in object.metadata.labels && object.metadata.labels['status'] == 'uninstalling'
+      - name: only-the-release-namespace
+        expression: request.resource.resource != 'namespaces' || oldObject.metadata.name == '{{ .Release.Namespace }}'
+      - name: only-the-server
+        expression: >-
+          request.resource.resource != 'pods'
+          || request.namespace == '{{ .Release.Namespace }}' && request.name == '{{ $name }}-server-0'
     matchPolicy: Equivalent
     reinvocationPolicy: Never
     sideEffects: None
@@ -147,6 +165,8 @@ matchConditions:
   expression: "{{ include "lictor.injectSays" . }} == ''"
 - name: has-a-network
   expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
+- name: not-a-static-pod
+  expression: "!has(object.metadata.annotations) || !('kubernetes.io/config.mirror' in object.metadata.annotations)"
 - name: on-linux
   expression: >-
     (!has(object.spec.os) || object.spec.os.name != 'windows')

@@ -11,6 +11,7 @@ externalServers:
     -----BEGIN CERTIFICATE-----
     -----END CERTIFICATE-----
 connectInject:
+  transparentProxy: {defaultEnabled: false}
   annotations: |
     "example.com/a": b
   nodeSelector: |

@@ -283,6 +283,23 @@ metadata:
     helm.sh/chart: lictor-0.5.0
 automountServiceAccountToken: false
 ---
+# Source: lictor/templates/ca-backup.yaml
+# The servers keep a copy of the mesh CA here. The chart creates this Secret so that an uninstall removes it.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: mesh-ca-backup
+  namespace: mesh-system
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: server
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.5.0
+---
 # Source: lictor/templates/extra.yaml
 apiVersion: v1
 kind: ConfigMap
@@ -600,6 +617,8 @@ metadata:
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: lictor-0.5.0
+  # The records belong to the servers' data, which survives an uninstall.
+  annotations: {helm.sh/resource-policy: keep}
 ---
 # Source: lictor/templates/roots.yaml
 # The servers write the mesh root certificates to the key roots.pem. The operator copies them to the namespaces that
@@ -676,7 +695,9 @@ data:
       "disable_keyring_file": true,
       "domain": "mesh.example",
       "kubernetes": {
+        "ca_backup_secret": "mesh-ca-backup",
         "enabled": true,
+        "identify_callers": true,
         "namespace": "mesh-system",
         "operator_service_account": "mesh-system/mesh-operator",
         "roots_config_map": "lictor-roots"
@@ -824,6 +845,8 @@ rules:
   # Registration reads pods, their Services, and the region and zone of their nodes. The cluster name is derived from
   # the UID of kube-system.
   - {apiGroups: [""], resources: [pods, services, namespaces, nodes], verbs: [list, watch]}
+  # Fit the sidecar's resources to the namespace, and warn if an injected pod does not fit.
+  - {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list, watch]}
   # Replace pods that missed their sidecar or the CNI plugin.
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   # Copy the mesh root certificates to every namespace that allows injection. resourceNames can restrict create here,
@@ -850,6 +873,10 @@ rules:
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterroles, clusterrolebindings]
     resourceNames: ["mesh-system:mesh-operator","mesh-system:mesh-server","mesh-system:mesh-cleanup","mesh-system:mesh-cleanup-gateways"]
+    verbs: [patch, delete]
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterroles]
+    resourceNames: ["mesh-system:mesh-view", "mesh-system:mesh-edit"]
     verbs: [patch, delete]
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, rolebindings]
@@ -890,6 +917,49 @@ metadata:
     helm.sh/chart: lictor-0.5.0
 rules:
   - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+  # Name the callers that have no sidecar.
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+---
+# Source: lictor/templates/user-rbac.yaml
+# Kubernetes adds these rules to its roles view, edit and admin.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: mesh-system:mesh-view
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: user-role
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.5.0
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+  - {apiGroups: [consul.hashicorp.com], resources: [exportedservices, ingressgateways, jwtproviders, meshes, peeringacceptors, peeringdialers, proxydefaults, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways, registrations], verbs: [get, list, watch]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [get, list, watch]}
+---
+# Source: lictor/templates/user-rbac.yaml
+# The operator applies the kinds that affect the whole mesh only in the administrators' namespaces. Registrations stay
+# read-only, as Endpoints do, because they send calls to any address.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: mesh-system:mesh-edit
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: user-role
+    team: "platform"
+    tier: "1"
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.5.0
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+rules:
+  - {apiGroups: [consul.hashicorp.com], resources: [exportedservices, ingressgateways, jwtproviders, meshes, peeringacceptors, peeringdialers, proxydefaults, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways], verbs: [create, delete, deletecollection, patch, update]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [create, delete, deletecollection, patch, update]}
 ---
 # Source: lictor/templates/cleanup-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1088,6 +1158,10 @@ rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [create, get, list, patch, watch]}
   # A starting server detects lost or older data.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-checkpoint], verbs: [get]}
+  # Keep a copy of the mesh CA.
+  - {apiGroups: [""], resources: [secrets], resourceNames: [mesh-ca-backup], verbs: [get, patch]}
+  # The copy is safe to use only with the revocations of deleted pods.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-security-records], verbs: [get]}
   # A terminating server detects a scale-down. A single server has this rule too, because a rollback to one server
   # replaces this Role before the other servers terminate.
   - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [mesh-server], verbs: [get]}
@@ -1979,7 +2053,7 @@ spec:
         team: "platform"
         tier: "1"
       annotations:
-        lictor.dev/config-checksum: 4cfd17dbb66a9f18a24aa5966dbdb9e2c2885522e58b9939acc7cafd14f089ed
+        lictor.dev/config-checksum: 4363a5269b43c267ac20bd24867ef8d18c37f3c225b15161e95726ee39360e3f
         lictor.dev/leaves-on-scale-down: "true"
         consul.hashicorp.com/connect-inject: "false"
         example.com/a: b
@@ -2032,6 +2106,7 @@ spec:
             - -config-file=/etc/lictor/server.json
             - -config-file=/etc/lictor-keys/gossip.json
             - -config-dir=/consul/userconfig/services
+            - -hcl=kubernetes { optional_encryption_key_file = "/etc/lictor-encryption/keys" }
             - -node=$(POD_NAME)
             - -advertise=$(POD_IP)
           env:
@@ -2084,6 +2159,7 @@ spec:
             - {name: config, mountPath: /etc/lictor, readOnly: true}
             - {name: keys, mountPath: /etc/lictor-keys, readOnly: true}
             - {name: data, mountPath: /data}
+            - {name: encryption-key, mountPath: /etc/lictor-encryption, readOnly: true}
             - {name: userconfig-certificates, mountPath: /consul/userconfig/certificates, readOnly: true}
             - {name: userconfig-services, mountPath: /consul/userconfig/services, readOnly: true}
       volumes:
@@ -2100,6 +2176,8 @@ spec:
                     - {key: server.pem, path: server.pem}
                     - {key: server-key.pem, path: server-key.pem}
                     - {key: gossip.json, path: gossip.json}
+        - name: encryption-key
+          secret: {secretName: "mesh-encryption-key", defaultMode: 288, items: [{key: keys, path: keys}], optional: true}
         - name: userconfig-certificates
           secret: {secretName: certificates, defaultMode: 288}
         - name: userconfig-services
@@ -2151,8 +2229,8 @@ spec:
           - {path: "/v1", pathType: Prefix, backend: {service: {name: mesh-ui, port: {name: https}}}}
 ---
 # Source: lictor/templates/webhook.yaml
-# The operator maintains caBundle. While the operator is down, only pods with the injection annotation are rejected,
-# unless connectInject.failurePolicy is Fail.
+# The operator maintains caBundle. While the operator is down, the API server rejects only the pods that would get a
+# sidecar. The release's namespace and kube-system are never selected, so the chart's own pods can always start.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
@@ -2266,6 +2344,8 @@ webhooks:
         expression: "(!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : '') == ''"
       - name: has-a-network
         expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
+      - name: not-a-static-pod
+        expression: "!has(object.metadata.annotations) || !('kubernetes.io/config.mirror' in object.metadata.annotations)"
       - name: on-linux
         expression: >-
           (!has(object.spec.os) || object.spec.os.name != 'windows')
@@ -2328,14 +2408,16 @@ webhooks:
         expression: "(!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : '') == ''"
       - name: has-a-network
         expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
+      - name: not-a-static-pod
+        expression: "!has(object.metadata.annotations) || !('kubernetes.io/config.mirror' in object.metadata.annotations)"
       - name: on-linux
         expression: >-
           (!has(object.spec.os) || object.spec.os.name != 'windows')
           && !(has(object.spec.nodeSelector) && 'kubernetes.io/os' in object.spec.nodeSelector
           && object.spec.nodeSelector['kubernetes.io/os'] == 'windows')
-  # Warns about fields of custom resources that are not applied, and about workloads whose pods will be rejected. It
-  # changes no object, and is listed here to share the caBundle. Statuses and Events have the same information, so
-  # nothing waits for an operator that is down.
+  # Warns about fields of custom resources that are not applied, about workloads whose pods will be rejected, and about
+  # operations that stop the mesh. It changes no object, and is listed here to share the caBundle. Nothing waits for an
+  # operator that is down.
   - name: resources.check.lictor.dev
     failurePolicy: Ignore
     admissionReviewVersions: [v1]
@@ -2349,6 +2431,9 @@ webhooks:
         scope: "*"
       - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
       - {apiGroups: [batch], apiVersions: [v1], resources: [cronjobs, jobs], operations: [CREATE, UPDATE], scope: Namespaced}
+      # The match conditions narrow these to the release's own objects.
+      - {apiGroups: [""], apiVersions: [v1], resources: [secrets], operations: [UPDATE], scope: Namespaced}
+      - {apiGroups: [""], apiVersions: [v1], resources: [namespaces], operations: [DELETE], scope: Cluster}
       # Rejects the edits that would stop a serving Gateway.
       - apiGroups: [gateway.networking.k8s.io]
         apiVersions: ["*"]
@@ -2361,6 +2446,18 @@ webhooks:
         expression: >-
           request.resource.resource != 'services'
           || has(oldObject.metadata.annotations) && 'lictor.dev/gateway' in oldObject.metadata.annotations
+      # Helm marks the Secret of its release before it deletes anything.
+      - name: only-the-uninstall
+        expression: >-
+          request.resource.resource != 'secrets'
+          || request.namespace == 'mesh-system' && request.name.startsWith('sh.helm.release.v1.lictor.v')
+          && has(object.metadata.labels) && 'status' in object.metadata.labels && object.metadata.labels['status'] == 'uninstalling'
+      - name: only-the-release-namespace
+        expression: request.resource.resource != 'namespaces' || oldObject.metadata.name == 'mesh-system'
+      - name: only-the-server
+        expression: >-
+          request.resource.resource != 'pods'
+          || request.namespace == 'mesh-system' && request.name == 'mesh-server-0'
     matchPolicy: Equivalent
     reinvocationPolicy: Never
     sideEffects: None

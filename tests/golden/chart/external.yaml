@@ -239,6 +239,8 @@ metadata:
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: lictor-0.5.0
+  # The records belong to the servers' data, which survives an uninstall.
+  annotations: {helm.sh/resource-policy: keep}
 ---
 # Source: lictor/templates/roots.yaml
 # The servers write the mesh root certificates to the key roots.pem. The operator copies them to the namespaces that
@@ -310,6 +312,8 @@ rules:
   # Registration reads pods, their Services, and the region and zone of their nodes. The cluster name is derived from
   # the UID of kube-system.
   - {apiGroups: [""], resources: [pods, services, namespaces, nodes], verbs: [list, watch]}
+  # Fit the sidecar's resources to the namespace, and warn if an injected pod does not fit.
+  - {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list, watch]}
   # Replace pods that missed their sidecar or the CNI plugin.
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   # Copy the mesh root certificates to every namespace that allows injection. resourceNames can restrict create here,
@@ -338,6 +342,10 @@ rules:
     resourceNames: ["mesh-system:lictor-operator","mesh-system:lictor-server","mesh-system:lictor-cleanup"]
     verbs: [patch, delete]
   - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterroles]
+    resourceNames: ["mesh-system:lictor-view", "mesh-system:lictor-edit"]
+    verbs: [patch, delete]
+  - apiGroups: [rbac.authorization.k8s.io]
     resources: [roles, rolebindings]
     resourceNames: ["mesh-system:lictor-operator-dns", "mesh-system:lictor-cleanup-dns"]
     verbs: [patch, delete]
@@ -361,6 +369,43 @@ metadata:
   annotations: {helm.sh/resource-policy: keep}
 rules:
   - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+---
+# Source: lictor/templates/user-rbac.yaml
+# Kubernetes adds these rules to its roles view, edit and admin.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: mesh-system:lictor-view
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: user-role
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.5.0
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+  - {apiGroups: [consul.hashicorp.com], resources: [exportedservices, ingressgateways, jwtproviders, meshes, peeringacceptors, peeringdialers, proxydefaults, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways, registrations], verbs: [get, list, watch]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [get, list, watch]}
+---
+# Source: lictor/templates/user-rbac.yaml
+# The operator applies the kinds that affect the whole mesh only in the administrators' namespaces. Registrations stay
+# read-only, as Endpoints do, because they send calls to any address.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: mesh-system:lictor-edit
+  labels:
+    app.kubernetes.io/name: lictor
+    app.kubernetes.io/instance: lictor
+    app.kubernetes.io/component: user-role
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: lictor-0.5.0
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+rules:
+  - {apiGroups: [consul.hashicorp.com], resources: [exportedservices, ingressgateways, jwtproviders, meshes, peeringacceptors, peeringdialers, proxydefaults, servicedefaults, serviceintentions, serviceresolvers, servicerouters, servicesplitters, terminatinggateways], verbs: [create, delete, deletecollection, patch, update]}
+  - {apiGroups: [lictor.dev], resources: [gatewayaccesspolicies], verbs: [create, delete, deletecollection, patch, update]}
 ---
 # Source: lictor/templates/cleanup-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -657,8 +702,8 @@ spec:
               - serviceAccountToken: {audience: lictor, expirationSeconds: 3600, path: token}
 ---
 # Source: lictor/templates/webhook.yaml
-# The operator maintains caBundle. While the operator is down, only pods with the injection annotation are rejected,
-# unless connectInject.failurePolicy is Fail.
+# The operator maintains caBundle. While the operator is down, the API server rejects only the pods that would get a
+# sidecar. The release's namespace and kube-system are never selected, so the chart's own pods can always start.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
@@ -712,7 +757,7 @@ webhooks:
       - name: asked
         expression: "!((!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') in ['', '0', 'f', 'F', 'FALSE', 'false', 'False'])"
   - name: namespaces.injector.lictor.dev
-    failurePolicy: Ignore
+    failurePolicy: Fail
     admissionReviewVersions: [v1]
     clientConfig:
       service: {name: lictor-webhook, namespace: mesh-system, port: 443, path: /mutate/default}
@@ -760,13 +805,15 @@ webhooks:
         expression: "(!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') == ''"
       - name: has-a-network
         expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
+      - name: not-a-static-pod
+        expression: "!has(object.metadata.annotations) || !('kubernetes.io/config.mirror' in object.metadata.annotations)"
       - name: on-linux
         expression: >-
           (!has(object.spec.os) || object.spec.os.name != 'windows')
           && !(has(object.spec.nodeSelector) && 'kubernetes.io/os' in object.spec.nodeSelector
           && object.spec.nodeSelector['kubernetes.io/os'] == 'windows')
   - name: others.injector.lictor.dev
-    failurePolicy: Ignore
+    failurePolicy: Fail
     admissionReviewVersions: [v1]
     clientConfig:
       service: {name: lictor-webhook, namespace: mesh-system, port: 443, path: /mutate/default}
@@ -816,14 +863,16 @@ webhooks:
         expression: "(!has(object.metadata.annotations) ? '' : 'lictor.dev/connect-inject' in object.metadata.annotations ? object.metadata.annotations['lictor.dev/connect-inject'] : 'consul.hashicorp.com/connect-inject' in object.metadata.annotations ? object.metadata.annotations['consul.hashicorp.com/connect-inject'] : '') == ''"
       - name: has-a-network
         expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
+      - name: not-a-static-pod
+        expression: "!has(object.metadata.annotations) || !('kubernetes.io/config.mirror' in object.metadata.annotations)"
       - name: on-linux
         expression: >-
           (!has(object.spec.os) || object.spec.os.name != 'windows')
           && !(has(object.spec.nodeSelector) && 'kubernetes.io/os' in object.spec.nodeSelector
           && object.spec.nodeSelector['kubernetes.io/os'] == 'windows')
-  # Warns about fields of custom resources that are not applied, and about workloads whose pods will be rejected. It
-  # changes no object, and is listed here to share the caBundle. Statuses and Events have the same information, so
-  # nothing waits for an operator that is down.
+  # Warns about fields of custom resources that are not applied, about workloads whose pods will be rejected, and about
+  # operations that stop the mesh. It changes no object, and is listed here to share the caBundle. Nothing waits for an
+  # operator that is down.
   - name: resources.check.lictor.dev
     failurePolicy: Ignore
     admissionReviewVersions: [v1]
@@ -837,6 +886,26 @@ webhooks:
         scope: "*"
       - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
       - {apiGroups: [batch], apiVersions: [v1], resources: [cronjobs, jobs], operations: [CREATE, UPDATE], scope: Namespaced}
+      # The match conditions narrow these to the release's own objects.
+      - {apiGroups: [""], apiVersions: [v1], resources: [secrets], operations: [UPDATE], scope: Namespaced}
+      - {apiGroups: [""], apiVersions: [v1], resources: [namespaces], operations: [DELETE], scope: Cluster}
+    matchConditions:
+      - name: only-services-of-gateways
+        expression: >-
+          request.resource.resource != 'services'
+          || has(oldObject.metadata.annotations) && 'lictor.dev/gateway' in oldObject.metadata.annotations
+      # Helm marks the Secret of its release before it deletes anything.
+      - name: only-the-uninstall
+        expression: >-
+          request.resource.resource != 'secrets'
+          || request.namespace == 'mesh-system' && request.name.startsWith('sh.helm.release.v1.lictor.v')
+          && has(object.metadata.labels) && 'status' in object.metadata.labels && object.metadata.labels['status'] == 'uninstalling'
+      - name: only-the-release-namespace
+        expression: request.resource.resource != 'namespaces' || oldObject.metadata.name == 'mesh-system'
+      - name: only-the-server
+        expression: >-
+          request.resource.resource != 'pods'
+          || request.namespace == 'mesh-system' && request.name == 'lictor-server-0'
     matchPolicy: Equivalent
     reinvocationPolicy: Never
     sideEffects: None
