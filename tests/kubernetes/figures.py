@@ -23,13 +23,16 @@ TAKEN = r'^lictor_operator_webhook_latency_seconds_bucket{le="(.+)"} (\d+)$'
 STARTED = r"^(\S+)Z .*: ready certificate_ms=\d+ configuration_ms=\d+ ready_ms=(\d+)$"
 
 
-def pod(name):
+def pod(name, is_transparent=True):
     """Returns a pod with ten upstreams. It runs as its sidecar's user, and sees its processes, to read their memory."""
     return {
         "metadata": {
             "name": name,
             "labels": {"app": "figures"},
-            "annotations": {"lictor.dev/connect-inject": "true", "lictor.dev/connect-service-upstreams": UPSTREAMS},
+            "annotations": {
+                "lictor.dev/connect-inject": "true", "lictor.dev/connect-service-upstreams": UPSTREAMS,
+                "lictor.dev/transparent-proxy": str(is_transparent).lower(),
+            },
         },
         "spec": {
             "serviceAccountName": "figures", "automountServiceAccountToken": False,
@@ -82,13 +85,13 @@ STEPS = {
 }
 
 
-def start(n):
+def start(name, is_transparent):
     """Starts a pod; returns the seconds from its creation to each step, and those that it has waited for lictor.
 
     The sidecar's time is its node's clock: on another machine than this one, both have to agree.
     """
-    name, created, steps = f"figures-{n}", time.time(), {}
-    request("POST", PODS, pod(name))
+    created, steps = time.time(), {}
+    request("POST", PODS, pod(name, is_transparent))
     watch = http.client.HTTPConnection(SERVER, timeout=60)
     watch.request("GET", f"{PODS}?watch=true&fieldSelector=metadata.name%3D{name}")
     for line in watch.getresponse():
@@ -148,12 +151,19 @@ def measure():
 
     print("| what | measured | wanted |\n|---|---|---|")
     print(f"| the webhook's own time, {ADMISSIONS} pods | p99 within {1000 * admissions():g} ms | 5 ms |", flush=True)
-    starts, waits = zip(*[start(n) for n in range(STARTS)])
+    direct, transparent = [], []
+    for n in range(STARTS):
+        direct.append(start(f"direct-{n}", False)[0]["Ready"])
+        request("DELETE", f"{PODS}/direct-{n}")
+        until("the pod is gone", 30, lambda: '"NotFound"' in request("GET", f"{PODS}/direct-{n}", accept=(404,)))
+        transparent.append(start(f"figures-{n}", True))
+    starts, waits = zip(*transparent)
     print(f"| a pod's start waits for lictor | median {median(waits):.2f} s, longest {max(waits):.2f} s | 0.3 s |")
     steps = {step: median(one[step] for one in starts) for step in starts[0]}
     steps = ", ".join(f"{step} {after:.1f}" for step, after in sorted(steps.items(), key=lambda step: step[1]))
     longest = max(one["Ready"] for one in starts)
     print(f"| from its creation until it is Ready | median, s: {steps}; longest {longest:.1f} | 5 s |", flush=True)
+    print(f"| the same without the transparent proxy | median {median(direct):.1f} s | at most 0.5 s less |", flush=True)
     for name, sizes in zip(("working set", "PSS of its process"), idle_memory()):
         sizes = [size / 2**20 for size in sizes]
         print(f"| idle sidecar with ten upstreams, {name} | median {median(sizes):.1f} MiB, "

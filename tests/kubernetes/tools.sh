@@ -10,7 +10,7 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 
 kubernetes=$(awk '{ sub(/^require /, "") } $1 == "k8s.io/kubernetes" { print $2; exit }' "$here/tools/go.mod")
-helm=v3.19.0
+helm=v4.2.0
 bin=${XDG_CACHE_HOME:-$HOME/.cache}/lictor/kube-${kubernetes#v}
 
 "$here/../install-packages" containerd:containerd runc:runc /usr/lib/cni/bridge:containernetworking-plugins iptables:iptables \
@@ -35,10 +35,7 @@ compile() {
   (cd "$here/tools" && go build -o "$bin/" -ldflags "-s -w -X $version.gitVersion=$kubernetes -X $version.gitMajor=1 \
     -X $version.gitMinor=$minor -X k8s.io/client-go/pkg/version.gitVersion=$kubernetes" \
     k8s.io/kubernetes/cmd/{kube-apiserver,kube-controller-manager,kube-scheduler,kubelet,kube-proxy,kubectl})
-  # the version that `helm template` assumes without a cluster
-  version=helm.sh/helm/v3/pkg/chartutil
-  GOBIN=$bin go install -ldflags "-s -w -X $version.k8sVersionMajor=1 -X $version.k8sVersionMinor=$minor" \
-    "helm.sh/helm/v3/cmd/helm@$helm"
+  GOBIN=$bin go install -ldflags "-s -w" "helm.sh/helm/v4/cmd/helm@$helm"
 }
 
 mkdir -p "$bin"

@@ -26,8 +26,7 @@ pub(crate) fn unknown_annotations_are_named(cluster: &Cluster) {
     let annotations =
         inject(", lictor.dev/conect-service: web, consul.hashicorp.com/consul-dns: \"true\"");
     let pod = single("warned", &pod(cluster, "default", &annotations, "true", FOREVER));
-    let dry_run = ["-n", DEMO, "apply", "--dry-run=server", "--warnings-as-errors", "-f", "-"];
-    let warnings = cluster.run("kubectl", &dry_run, &pod).expect_err("there are warnings");
+    let warnings = cluster.warnings(&["-n", DEMO, "apply", "-f", "-"], &pod);
     for sentence in [
         "lictor.dev/conect-service is unknown on pods and has no effect",
         "consul.hashicorp.com/consul-dns has no effect here",
@@ -41,7 +40,8 @@ pub(crate) fn unknown_annotations_are_named(cluster: &Cluster) {
 pub(crate) fn labeled_namespace_injects(cluster: &Cluster) {
     let namespace = format!(
         "apiVersion: v1\nkind: Namespace\nmetadata:\n  name: {SHOP}\n  labels:\n    \
-         lictor.dev/connect-inject: \"true\"\n    pod-security.kubernetes.io/enforce: restricted\n\
+         lictor.dev/connect-inject: \"true\"\n    pod-security.kubernetes.io/enforce: restricted\n    \
+         lictor.dev/transparent-proxy: \"false\"\n\
          ---\napiVersion: v1\nkind: ResourceQuota\nmetadata: {{name: cpu}}\n\
          spec: {{hard: {{limits.cpu: \"4\"}}}}\n"
     );
@@ -52,8 +52,7 @@ pub(crate) fn labeled_namespace_injects(cluster: &Cluster) {
     });
     let line =
         "trap 'exit 0' TERM; echo > /tmp/index.html; httpd -f -p 127.0.0.1:8080 -h /tmp & wait";
-    let settings =
-        ", lictor.dev/sidecar-proxy-cpu-limit: 500m, lictor.dev/probe-localhost: \"true\"";
+    let settings = ", lictor.dev/probe-localhost: \"true\"";
     let mut all = String::new();
     for (name, dns) in [
         ("without-dns", "dnsPolicy: None\n  dnsConfig: {nameservers: [192.0.2.1]}"),

@@ -1,49 +1,33 @@
-//! Follows the install guide and the adoption page, with the strict profile.
+//! Follows the pages that move a running namespace into the mesh and out of it.
 
 pub(crate) mod load;
 
 use self::load::Load;
 use crate::{
-    chain, docs, install,
-    kubectl::{
-        ADOPTED_NAMESPACE as NAMESPACE, Cluster, DEMO, STAGING_NAMESPACE, SYSTEM, eventually,
-    },
-    stream::Stream,
+    docs::{self, run_script},
+    install,
+    kubectl::{ADOPTED_NAMESPACE as NAMESPACE, Cluster, DEMO, SYSTEM, eventually},
 };
 
-const PAGE: &str = "adopt.md";
 /// The page of `web` that calls `api`.
 pub(crate) const ENTRY_URL: &str = "http://web/cgi-bin/api";
 
-pub(crate) fn install_with_strict_profile(cluster: &Cluster) {
-    install::prepare_if_missing(cluster);
-    let registry = format!("--set global.imageRegistry={} --wait", cluster.registry);
-    let commands = docs::below("install.md", "## Install the chart").replace("--wait", &registry);
-    run_script(cluster, &commands);
-    let example = STAGING_NAMESPACE;
-    run_script(cluster, &docs::below("install.md", "## Run the example").replace("demo", example));
-    cluster.wait_for_default_objects(example);
-    let application = include_str!("adoption.yaml").replace("TOOLS_IMAGE", &cluster.tools);
+/// Starts the application outside the mesh.
+pub(crate) fn deploy(cluster: &Cluster) {
     cluster.recreate_namespace(NAMESPACE, &[]);
-    for (namespace, manifests) in [(example, chain::manifests(cluster)), (NAMESPACE, application)] {
-        cluster.apply_to(namespace, &manifests).unwrap_or_else(|error| panic!("{error}"));
-    }
-    cluster.kubectl(&["-n", DEMO, "wait", "--for=condition=Ready", "pod/client", "--timeout=60s"]);
-    cluster.kubectl(&["-n", example, "rollout", "status", "deployment", "--timeout=120s"]);
-    let port = harness::ports::free();
-    let ports = format!("{port}:8080");
-    let _forward =
-        Stream::kubectl(&["-n", example, "port-forward", "service/hashicorpjapan-app", &ports]);
-    wait_for_text("HashiCorp Japan", || cluster.run("curl", &[&format!("127.0.0.1:{port}")], ""));
-    let from_outside = format!("timeout 5 wget -qO- http://japan-app.{example}:8080");
-    wait_for_text("reset by peer", || Ok(cluster.client(&from_outside)));
-    cluster.kubectl(&["delete", "namespace", example, "--wait=false"]);
+    let application = include_str!("adoption.yaml").replace("TOOLS_IMAGE", &cluster.tools);
+    cluster.apply_to(NAMESPACE, &application).unwrap_or_else(|error| panic!("{error}"));
+}
+
+/// Returns the commands below `heading` in a page, for the namespace of this module.
+fn commands(page: &str, heading: &str) -> String {
+    docs::below(page, heading).replace("shop", NAMESPACE)
 }
 
 pub(crate) fn page_fails_no_call(cluster: &Cluster) {
     let directory = tempfile::tempdir().expect("a directory");
     let follow = |heading| {
-        let commands = docs::below(PAGE, heading).replace("shop", NAMESPACE);
+        let commands = commands("adopt.md", heading);
         run_script(cluster, &format!("cd {}\n{commands}", directory.path().display()))
     };
     cluster.kubectl(&["-n", NAMESPACE, "rollout", "status", "deployment", "--timeout=90s"]);
@@ -51,8 +35,8 @@ pub(crate) fn page_fails_no_call(cluster: &Cluster) {
     let load = Load::start(cluster, "visitor", ENTRY_URL);
     follow("## 1.");
     follow("## 2.");
-    for source in ["~web.NS", "~NS/visitor"] {
-        wait_for_text(&format!("{source} api.NS - plaintext"), || {
+    for source in ["~web", "~NS/visitor"] {
+        wait_for_text(&format!("{source} api - plaintext"), || {
             // Right after the rollout, a call can still reach an old pod, which counts nothing.
             assert_eq!(call(cluster, "visitor", "http://api").as_deref(), Ok("ok"));
             Ok(follow("## 3."))
@@ -60,7 +44,7 @@ pub(crate) fn page_fails_no_call(cluster: &Cluster) {
     }
     wait_for_text("without mTLS bypassed the intentions", || Ok(doctor(cluster)));
     wait_for_text("but the calls bypass the mesh", || explain(cluster, "web"));
-    wait_for_text("has no sidecar, and api.NS is in permissive", || explain(cluster, "visitor"));
+    wait_for_text("has no sidecar, and api is in permissive", || explain(cluster, "visitor"));
     wait_for_text("they work only without mTLS", || {
         cluster.lictor(&["intention", "plan", "-default-deny"])
     });
@@ -68,7 +52,7 @@ pub(crate) fn page_fails_no_call(cluster: &Cluster) {
     assert!(notes.contains("inferred from an address") && notes.contains("/visitor =>"), "{notes}");
     let plan = follow("## 5.");
     assert!(!plan.contains("work only without mTLS"), "{plan}");
-    wait_for_text("web.NS api.NS - - ", || Ok(follow("## 3.")));
+    wait_for_text("web api - - ", || Ok(follow("## 3.")));
     follow("## 6.");
     wait_for_text("reset by peer", || Ok(format!("{:?}", call(cluster, "visitor", "http://api"))));
     assert!(explain(cluster, "visitor").is_err_and(|report| report.contains("requires mTLS")));
@@ -81,7 +65,7 @@ fn explain(cluster: &Cluster, caller: &str) -> Result<String, String> {
 
 pub(crate) fn refused_callers_have_names(cluster: &Cluster) {
     for (caller, logger, text) in [
-        ("deployment/batch", "batch", "dst.inferred=api.NS"),
+        ("deployment/batch", "batch", "dst.inferred=api"),
         ("deployment/batch", "batch", "plaintext-fallback"),
         ("visitor", "api", "src.inferred=NS/visitor"),
     ] {
@@ -102,11 +86,25 @@ pub(crate) fn refused_callers_have_names(cluster: &Cluster) {
     }
     // Calls reach api until batch's sidecar has the protected addresses. The row is then api's, which
     // marks the other name as inferred.
-    let rows = ["batch.NS ~api.NS - plaintext", "~batch.NS api.NS - plaintext"];
+    let rows = ["batch ~api - plaintext", "~batch api - plaintext"];
     wait_for_any_text(&rows, || cluster.lictor(&["top", "-once"]));
     let suggest = |flag| cluster.lictor(&["intention", "suggest", flag]);
-    wait_for_text("batch.NS", || suggest("-include-denied"));
+    wait_for_text("batch", || suggest("-include-denied"));
     assert_eq!(suggest("-format=hcl").as_deref(), Ok(""), "a refused caller needs the flag");
+}
+
+pub(crate) fn leaving_fails_no_call(cluster: &Cluster) {
+    let load = Load::start(cluster, "visitor", ENTRY_URL);
+    // The adoption page leaves the removal of this resource to the reader.
+    cluster.kubectl(&["-n", SYSTEM, "delete", "mesh", "mesh"]);
+    run_script(cluster, &commands("adopt.md", "## 1."));
+    for heading in ["## 2.", "## 3."] {
+        run_script(cluster, &commands("leave.md", heading));
+    }
+    assert!(run_script(cluster, &commands("leave.md", "## Check")).contains("No resources found"));
+    assert_eq!(call(cluster, "visitor", "http://api").as_deref(), Ok("ok"));
+    load.finish(true);
+    cluster.kubectl(&["-n", SYSTEM, "delete", "mesh", "mesh"]);
 }
 
 pub(crate) fn remove_release(cluster: &Cluster) {
@@ -134,7 +132,8 @@ pub(crate) fn doctor(cluster: &Cluster) -> String {
     cluster.lictor(&["doctor"]).unwrap_or_else(|output| output)
 }
 
-/// `NS` in `text` stands for the namespace. Any run of whitespace counts as one space.
+/// `NS` in `text` stands for the namespace. Any run of whitespace counts as one space, and a qualified
+/// name counts as its short name.
 pub(crate) fn wait_for_text(text: &str, read: impl Fn() -> Result<String, String>) {
     wait_for_any_text(&[text], read);
 }
@@ -144,13 +143,7 @@ fn wait_for_any_text(texts: &[&str], read: impl Fn() -> Result<String, String>) 
     eventually(&texts.join(" or "), 90, || {
         let output = read()?;
         let words = Vec::from_iter(output.split_whitespace()).join(" ");
+        let words = words.replace(&format!(".{NAMESPACE}"), "");
         texts.iter().any(|text| words.contains(text)).then_some(()).ok_or(output)
     });
-}
-
-/// Returns stdout and stderr.
-fn run_script(cluster: &Cluster, script: &str) -> String {
-    let done =
-        cluster.run("bash", &["-euo", "pipefail", "-c", &format!("exec 2>&1\n{script}")], "");
-    done.unwrap_or_else(|error| panic!("{error}"))
 }

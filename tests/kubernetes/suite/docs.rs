@@ -66,14 +66,21 @@ pub(crate) fn below(page: &str, heading: &str) -> String {
     shell_blocks(section).next().expect("commands follow").to_owned()
 }
 
+/// Runs a shell script, and returns its stdout and stderr.
+pub(crate) fn run_script(cluster: &Cluster, script: &str) -> String {
+    let done =
+        cluster.run("bash", &["-euo", "pipefail", "-c", &format!("exec 2>&1\n{script}")], "");
+    done.unwrap_or_else(|error| panic!("{error}"))
+}
+
 /// Runs all documented command blocks that are read-only or clean up after themselves.
 pub(crate) fn commands(cluster: &Cluster) {
     let mut script = format!("TOOLS={}\n{KUBECTL_WRAPPER}", cluster.tools);
     let runs = |block: &&str| !EXCLUDED_COMMAND_MARKERS.iter().any(|word| block.contains(word));
     for page in fs::read_dir(docs_directory()).expect("there are pages") {
         let page = page.expect("a directory entry").path();
-        // The module `adoption` follows this page.
-        if page.ends_with("adopt.md") {
+        // The module `adoption` follows these pages.
+        if page.ends_with("adopt.md") || page.ends_with("leave.md") {
             continue;
         }
         let text = fs::read_to_string(&page).expect("pages are UTF-8");

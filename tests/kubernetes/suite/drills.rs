@@ -14,7 +14,6 @@ mod callers;
 mod external;
 pub(crate) mod faults;
 mod instances;
-mod qualified;
 mod readiness;
 mod releases;
 mod traffic;
@@ -59,7 +58,7 @@ type Drill = fn(&mut Stage<'_>) -> Option<LossWindow>;
 
 /// Name, description and function of each drill. A drill injects one fault while calls run through
 /// the mesh.
-const DRILLS: [(&str, &str, Drill); 25] = [
+const DRILLS: [(&str, &str, Drill); 24] = [
     ("roots", "the mesh gets a new root, and every application is restarted", faults::roots),
     ("away", "no operator runs, and a pod is killed", faults::away),
     ("operator", "the operator that leads is killed", faults::operator),
@@ -82,21 +81,8 @@ const DRILLS: [(&str, &str, Drill); 25] = [
     ("reinstall", "helm uninstall, and helm install", releases::reinstall),
     ("namespace", "the namespace is deleted, and another mesh founded", releases::namespace),
     ("external", "the servers are outside of the cluster for a while", external::external),
-    (
-        "first-version",
-        "upgrade from the chart's first version",
-        versions::upgrade_from_first_version,
-    ),
-    (
-        "previous-version",
-        "upgrade from the previous version",
-        versions::upgrade_from_previous_version,
-    ),
-    (
-        "single-http-port",
-        "upgrade from sidecars with one HTTP port",
-        versions::upgrade_from_single_http_port,
-    ),
+    ("last-release", "upgrade from the last release", versions::from_default_profile),
+    ("last-release-strict", "the same with the strict profile", versions::from_strict_profile),
 ];
 
 const ROUTINE_DRILLS: [&str; 1] = ["roots"];

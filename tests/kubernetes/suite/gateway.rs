@@ -11,7 +11,7 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 
 use crate::{
-    kubectl::{Cluster, GATEWAY_NAMESPACE, RESTRICTED_LABEL, eventually},
+    kubectl::{Cluster, DIRECT_LABEL, GATEWAY_NAMESPACE, RESTRICTED_LABEL, eventually},
     ownership::SUITE_LABEL,
     stream::Stream,
     workloads::{inject, pod, single},
@@ -134,7 +134,7 @@ fn under_requests(client: &[&str], change: impl FnOnce()) {
 
 pub(crate) fn serves_https_through_changes(cluster: &Cluster) {
     install_crds(cluster);
-    cluster.recreate_namespace(GATEWAY_NAMESPACE, &[RESTRICTED_LABEL]);
+    cluster.recreate_namespace(GATEWAY_NAMESPACE, &[RESTRICTED_LABEL, DIRECT_LABEL]);
     let first_certificate = replace_certificate(cluster);
     let address = deploy(cluster);
     let pods = gateway_pods(cluster);

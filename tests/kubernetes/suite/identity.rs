@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use crate::{
     dns,
-    kubectl::{Cluster, DEMO, EVIL, SHOP, SYSTEM, eventually, request},
+    kubectl::{Cluster, DEMO, DIRECT_LABEL, EVIL, SHOP, SYSTEM, eventually, request},
     operator,
     workloads::{FOREVER, indent, inject, pod, single},
 };
@@ -48,11 +48,7 @@ const PROTECTED_KV_ENTRY: (&str, &str) = ("/v1/kv/by-token", "still there");
 
 /// Runs all takeover attempts from a separate namespace.
 pub(crate) fn is_not_stolen(cluster: &Cluster) {
-    cluster.kubectl(&["create", "namespace", EVIL]);
-    eventually("the namespace has the roots", 30, || {
-        let found = ["-n", EVIL, "get", "serviceaccount/default", "configmap/lictor-roots"];
-        cluster.try_kubectl(&found)
-    });
+    cluster.recreate_namespace(EVIL, &[DIRECT_LABEL]);
     for account in ["japan-app", "echo"] {
         cluster.kubectl(&["-n", EVIL, "create", "serviceaccount", account]);
     }

@@ -5,22 +5,25 @@ use std::{collections::BTreeSet, thread};
 
 use crate::{
     chain, identity,
-    kubectl::{Cluster, DEMO, RESTRICTED_LABEL, SYSTEM, eventually},
+    kubectl::{Cluster, DEMO, DIRECT_LABEL, RESTRICTED_LABEL, SYSTEM, eventually},
     ownership::SUITE_LABEL,
     workloads,
 };
 
-/// Chart values for the suite: three servers, metrics, cluster DNS and opt-in catalog sync.
+/// Chart values for the suite: three servers, metrics, cluster DNS and opt-in catalog sync. With the
+/// policy `Ignore`, pods can miss their sidecar. The module `defaults` tests the default policy.
 pub(crate) const CHART_VALUES: &str = "server.replicas=3,global.metrics.enabled=true,\
                       global.metrics.enableAgentMetrics=true,syncCatalog.enabled=true,\
-                      syncCatalog.default=false,dns.coredns.manage=true";
+                      syncCatalog.default=false,dns.coredns.manage=true,\
+                      connectInject.failurePolicy=Ignore";
 /// The CNI directories of each node of the test cluster.
 const CNI_BIN_DIR: &str = "/run/cni/bin";
 pub(crate) const CNI_NET_DIR: &str = "/run/cni/net.d";
 /// The objects that `helm uninstall` keeps according to `docs/kubernetes/upgrade.md#uninstall`. Each entry
 /// is a prefix of a line that `list_cluster_objects` returns. Kubernetes creates the APIService for
 /// the CRDs.
-const OBJECTS_KEPT_AFTER_UNINSTALL: [&str; 4] = [
+const OBJECTS_KEPT_AFTER_UNINSTALL: [&str; 5] = [
+    "ConfigMap lictor lictor-security-records",
     "PersistentVolumeClaim lictor data-lictor-server-",
     "CustomResourceDefinition <none> ",
     "APIService <none> v1alpha1.consul.hashicorp.com",
@@ -61,7 +64,14 @@ pub(crate) fn prepare_if_missing(cluster: &Cluster) {
 
 fn create_restricted_namespace(cluster: &Cluster, namespace: &str) {
     cluster.kubectl(&["create", "namespace", namespace]);
-    cluster.kubectl(&["label", "namespace", namespace, RESTRICTED_LABEL, SUITE_LABEL]);
+    cluster.kubectl(&[
+        "label",
+        "namespace",
+        namespace,
+        RESTRICTED_LABEL,
+        DIRECT_LABEL,
+        SUITE_LABEL,
+    ]);
     let defaults = ["-n", namespace, "get", "serviceaccount/default", "configmap/kube-root-ca.crt"];
     eventually("the namespace has its default objects", 30, || cluster.try_kubectl(&defaults));
 }
@@ -112,7 +122,6 @@ pub(crate) fn run_helm(cluster: &Cluster, arguments: &[&str]) {
 
 /// Runs `helm install` and waits for three ready servers.
 pub(crate) fn install(cluster: &Cluster) {
-    // The drills pass `CHART_VALUES` to older charts, which reject the value for peering.
     let registry = &cluster.registry;
     let mut values =
         format!("{CHART_VALUES},global.peering.enabled=true,global.imageRegistry={registry}");

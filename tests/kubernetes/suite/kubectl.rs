@@ -43,8 +43,8 @@ pub(crate) const STAGING_NAMESPACE: &str = "lictor-staging";
 pub(crate) const PRODUCTION_NAMESPACE: &str = "lictor-production";
 /// Namespace that starts with plain names and is converted to qualified names.
 pub(crate) const LEGACY_NAMESPACE: &str = "lictor-legacy";
-/// Qualified namespace that is created after an upgrade.
-pub(crate) const NEWCOMER_NAMESPACE: &str = "lictor-newcomer";
+/// Namespace without labels that runs the example in a release with default values.
+pub(crate) const EXAMPLE_NAMESPACE: &str = "lictor-example";
 /// Namespace of a Gateway and its backend. It enforces the Pod Security level `restricted`.
 pub(crate) const GATEWAY_NAMESPACE: &str = "lictor-gateway";
 /// Transparent namespace whose pods call another datacenter.
@@ -76,7 +76,7 @@ pub(crate) const ALL_NAMESPACES: [&str; 22] = [
     STAGING_NAMESPACE,
     PRODUCTION_NAMESPACE,
     LEGACY_NAMESPACE,
-    NEWCOMER_NAMESPACE,
+    EXAMPLE_NAMESPACE,
     GATEWAY_NAMESPACE,
     FEDERATED_NAMESPACE,
     EGRESS_NAMESPACE,
@@ -85,6 +85,9 @@ pub(crate) const ALL_NAMESPACES: [&str; 22] = [
 /// The namespace labels that give every pod a transparent proxy.
 pub(crate) const TRANSPARENT_LABELS: [&str; 2] =
     ["lictor.dev/connect-inject=true", "lictor.dev/transparent-proxy=true"];
+/// The namespace label that leaves the pods' own ports open. A restricted namespace needs it unless the
+/// release has the CNI plugin.
+pub(crate) const DIRECT_LABEL: &str = "lictor.dev/transparent-proxy=false";
 /// The namespace label that requests qualified names.
 pub(crate) const QUALIFIED_LABEL: &str = "lictor.dev/qualified-names=true";
 /// The namespace label that enforces the Pod Security level `restricted`.
@@ -164,6 +167,12 @@ impl Cluster {
         self.run("kubectl", arguments, "")
     }
 
+    /// Runs kubectl as a dry run in the API server, and returns its warnings, of which there must be one.
+    pub(crate) fn warnings(&self, arguments: &[&str], input: &str) -> String {
+        let arguments = [arguments, &["--dry-run=server", "--warnings-as-errors"]].concat();
+        self.run("kubectl", &arguments, input).expect_err("there is a warning")
+    }
+
     /// Applies manifests to the workloads' namespace.
     pub(crate) fn apply(&self, yaml: &str) -> Result<String, String> {
         self.apply_to(DEMO, yaml)
@@ -211,10 +220,13 @@ impl Cluster {
         self.try_kubectl(&["-n", namespace, "exec", pod, "-c", "app", "--", "sh", "-c", line])
     }
 
-    /// Asserts that `address`, given as `HOST:PORT`, refuses a client outside the mesh.
+    /// Asserts that `address`, given as `HOST:PORT`, refuses a client outside the mesh. The sidecar
+    /// resets the connection to name the client, and refuses it before it has a configuration.
     pub(crate) fn assert_refuses_plaintext(&self, address: &str) {
         let response = self.client(&format!("timeout 10 wget -qO- http://{address}"));
-        assert!(response.contains("Connection refused"), "{address}: {response}");
+        let is_refused =
+            ["Connection refused", "reset by peer"].map(|text| response.contains(text));
+        assert!(is_refused.contains(&true), "{address}: {response}");
     }
 
     /// Creates an empty namespace with `labels`, and waits until pods can start in it. Deletes a

@@ -13,8 +13,8 @@
 //! - `LICTOR_KEEP=1` keeps a failed installation.
 //! - `LICTOR_TEST_FULL=1` adds the slow steps, which `steps.rs` lists.
 //! - `LICTOR_STEPS` names the only steps or modules to run, separated by spaces. The steps use the
-//!   installed release, and the suite removes nothing afterwards. The modules `adoption` and
-//!   `datacenters` need a cluster without a release instead, and `rebuild` follows `adoption`.
+//!   installed release, and the suite removes nothing afterwards. The modules `defaults` and
+//!   `datacenters` need a cluster without a release instead. `adoption` and `rebuild` follow `defaults`.
 
 mod admission;
 mod adoption;
@@ -22,6 +22,7 @@ mod chain;
 mod chart_gateways;
 mod cni;
 mod datacenters;
+mod defaults;
 mod dns;
 mod docs;
 mod drills;
@@ -343,9 +344,21 @@ const UNINSTALL_STEPS: [(&str, UninstallStep); 5] = [
 
 /// These phases run after the uninstall, because a cluster can have only one release.
 const PHASES_WITH_OWN_RELEASE: &[Phase] = &[&[sequence![
-    adoption::install_with_strict_profile => "the install guide gives a working, closed example",
+    defaults::install => "the install guide's commands work",
+    adoption::deploy => "an application starts outside the mesh",
+    defaults::example_is_closed => "the example works, resolves, and refuses pods without a sidecar",
+    defaults::statuses::effective_means_enforced => "a status says why intentions are not enforced",
+    defaults::statuses::emergency_deny_stays => "a deny from the CLI outlasts edits of the resource",
+    defaults::admission::standard_roles_cover_the_resources => "view, edit and admin cover intentions",
+    defaults::admission::disruptions_are_announced => "a drain and an uninstall cause warnings",
+    defaults::admission::rejections_are_announced => "kubectl apply names what will reject a pod",
+    defaults::admission::no_pod_starts_open => "without an operator, no pod starts unprotected",
+    defaults::delete_example => "the example's namespace is deleted",
     adoption::page_fails_no_call => "a namespace joins the mesh under load without a failed call",
     adoption::refused_callers_have_names => "logs, top and suggest name the refused callers",
+    adoption::leaving_fails_no_call => "a namespace leaves the mesh under load without a failed call",
+    defaults::rollback_from_strict_keeps_the_server => "a rollback from the strict profile works",
+    rebuild::adopt_with_qualified_names => "a namespace with qualified names joins the mesh",
     rebuild::older_snapshot => "proxies keep their rules from a restore until the rebuild ends",
     rebuild::lost_volume => "empty servers get the same names, and no deny lapses",
     rebuild::new_release => "a new release trusts old data only with its records, or on request",

@@ -22,11 +22,20 @@ pub(crate) fn leader(cluster: &Cluster) -> String {
     cluster.kubectl(&["-n", SYSTEM, "get", "lease", "lictor-operator", "-o", holder])
 }
 
-/// Without an operator, pods that need no sidecar still start, and custom resources can be deleted.
-pub(crate) fn away(cluster: &Cluster) {
+pub(crate) fn stop(cluster: &Cluster) {
     cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR_DEPLOYMENT, "--replicas=0"]);
     let label = "app.kubernetes.io/component=operator";
     cluster.kubectl(&["-n", SYSTEM, "wait", "--for=delete", "pod", "-l", label, "--timeout=60s"]);
+}
+
+pub(crate) fn start(cluster: &Cluster) {
+    cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR_DEPLOYMENT, "--replicas=2"]);
+    cluster.kubectl(&["-n", SYSTEM, "rollout", "status", OPERATOR_DEPLOYMENT, "--timeout=60s"]);
+}
+
+/// Without an operator, pods that need no sidecar still start, and custom resources can be deleted.
+pub(crate) fn away(cluster: &Cluster) {
+    stop(cluster);
     let refusal = admission::create(cluster, "asking", &inject(""))
         .expect_err("injection needs the operator");
     assert!(refusal.contains("injector.lictor.dev"), "{refusal}");
@@ -38,8 +47,7 @@ pub(crate) fn away(cluster: &Cluster) {
 
 /// A restarted operator reconciles the changes that it missed.
 pub(crate) fn is_back(cluster: &Cluster) {
-    cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR_DEPLOYMENT, "--replicas=2"]);
-    cluster.kubectl(&["-n", SYSTEM, "rollout", "status", OPERATOR_DEPLOYMENT, "--timeout=60s"]);
+    start(cluster);
     resources::are_gone(cluster);
     let note = cluster.event(SHOP, "NotInjected", UNINJECTED_POD_NAME);
     assert!(note.contains("create it again"), "{note}");

@@ -89,9 +89,8 @@ pub(crate) fn probes_and_hooks_open_no_port(cluster: &Cluster) {
 pub(crate) fn invalid_annotation_is_a_warning_on_the_deployment(cluster: &Cluster) {
     let patch = r#"{"spec": {"template": {"metadata": {"annotations":
         {"lictor.dev/sidecar-proxy-memory-limit": "128MB"}}}}}"#;
-    let dry_run = ["--dry-run=server", "--warnings-as-errors", "-p", patch];
-    let patch = [&["-n", NAMESPACE, "patch", "deployment/invoices"], &dry_run[..]].concat();
-    let warning = cluster.try_kubectl(&patch).expect_err("there is a warning");
+    let warning =
+        cluster.warnings(&["-n", NAMESPACE, "patch", "deployment/invoices", "-p", patch], "");
     assert!(
         warning.contains("its pods will be rejected") && warning.contains("128Mi"),
         "{warning}"

@@ -8,17 +8,23 @@ use lictor_api::{
 use serde_json::json;
 
 use crate::{
-    adoption::{ENTRY_URL, call, doctor, load::Load, wait_for_text},
+    adoption::{self, ENTRY_URL, call, doctor, load::Load, wait_for_text},
     drills::faults::kill_containers,
     kubectl::{ADOPTED_NAMESPACE as NAMESPACE, Cluster, SYSTEM, eventually},
+    operator,
 };
 
 const BATCH: &str = "deployment/batch";
-const OPERATOR: &str = "deployment/lictor-operator";
 const RECORDS: &str = "configmap/lictor-security-records";
 const SIDECAR_ID: &str =
     r#"{.status.initContainerStatuses[?(@.name=="lictor-sidecar")].containerID}"#;
 const SNAPSHOT: &str = "/data/older.snap";
+
+pub(crate) fn adopt_with_qualified_names(cluster: &Cluster) {
+    adoption::deploy(cluster);
+    adoption::page_fails_no_call(cluster);
+    assert!(owners(cluster).contains(&format!("api.{NAMESPACE} {NAMESPACE}")));
+}
 
 /// The operator is down during the restore, so the servers must hold the pods on their own.
 pub(crate) fn older_snapshot(cluster: &Cluster) {
@@ -38,12 +44,12 @@ pub(crate) fn older_snapshot(cluster: &Cluster) {
     let allowed = Load::start(cluster, "visitor", ENTRY_URL);
     let denied = Load::start(cluster, BATCH, "http://api");
 
-    stop_operator(cluster);
+    operator::stop(cluster);
     lictor(cluster, &["snapshot", "restore", SNAPSHOT]);
     wait_for_text("its operator has not rebuilt", || Ok(doctor(cluster)));
     let patch_records = |patch| cluster.kubectl(&["-n", SYSTEM, "patch", RECORDS, "-p", patch]);
     patch_records(r#"{"data":null}"#);
-    cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR, "--replicas=1"]);
+    operator::start(cluster);
     wait_for_text("the rebuild waits for the records", || Ok(doctor(cluster)));
     denied.wait_for_more_calls();
     patch_records(r#"{"data":{"accept-loss":"true"}}"#);
@@ -61,7 +67,7 @@ pub(crate) fn older_snapshot(cluster: &Cluster) {
     allowed.finish(true);
 }
 
-/// The strict profile backs up the CA, so no call fails.
+/// The chart backs up the CA, so no call fails.
 pub(crate) fn lost_volume(cluster: &Cluster) {
     let decode = r#"go-template={{.data.ca | base64decode | printf "%q"}}"#;
     let backup = cluster.kubectl(&["-n", SYSTEM, "get", "secret/lictor-ca-backup", "-o", decode]);
@@ -73,7 +79,7 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     write_remote_intention(cluster);
     let pods = saved_records(cluster, 2).pods;
     assert!(pods.values().any(|it| it.0.len() > 1), "the adoption has replaced pods: {pods:?}");
-    stop_operator(cluster);
+    operator::stop(cluster);
     let servers = ["-n", SYSTEM, "scale", "statefulset/lictor-server", "--replicas"];
     cluster.kubectl(&[&servers[..], &["0"]].concat());
     cluster.kubectl(&["-n", SYSTEM, "delete", "pvc", "data-lictor-server-0", "--timeout=60s"]);
@@ -85,13 +91,14 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     wait_for_text(": the servers are rebuilding", || {
         Ok(cluster.lictor(&["explain", "web", "api"]).unwrap_or_else(|output| output))
     });
-    cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR, "--replicas=1"]);
+    operator::start(cluster);
     wait_for_rebuild(cluster, &names);
-    let remote =
-        |verb| lictor(cluster, &["config", verb, "-kind=service-intentions", "-name=remote"]);
-    assert!(remote("read").contains("deny"));
+    assert!(cluster.event(SYSTEM, "ServerDataLost", "lictor-server").contains("lost their data"));
+    wait_for_text("the servers lost their data at", || Ok(doctor(cluster)));
+    let remote = ["-kind=service-intentions", "-name=remote"];
+    assert!(lictor(cluster, &[&["config", "read"], &remote[..]].concat()).contains("deny"));
     // The deletion tells the new servers' records from the old ones.
-    remote("delete");
+    lictor(cluster, &[&["config", "delete", "-release"], &remote[..]].concat());
     assert_eq!(saved_records(cluster, 1).pods, pods, "deleted pods stay revoked");
     wait_for_text("All registered proxies report (4)", || {
         cluster.lictor(&["intention", "plan", "-default-deny"])
@@ -164,12 +171,6 @@ fn saved_records(cluster: &Cluster, remote_entries: usize) -> SecurityRecords {
         let records = serde_json::from_str::<SecurityRecords>(&text).ok();
         records.filter(|it| it.remote_entries.len() == remote_entries).ok_or(text)
     })
-}
-
-fn stop_operator(cluster: &Cluster) {
-    cluster.kubectl(&["-n", SYSTEM, "scale", OPERATOR, "--replicas=0"]);
-    let pods = "--selector=app.kubernetes.io/component=operator";
-    cluster.kubectl(&["-n", SYSTEM, "wait", "--for=delete", "pods", pods, "--timeout=60s"]);
 }
 
 /// Changes the intention from `batch` to `api`, and waits for its effect.

@@ -147,6 +147,6 @@ pub(crate) fn misplaced_objects_are_reported(cluster: &Cluster) {
     let object = "serviceintentions/deny-all";
     cluster.kubectl(&["-n", DEMO, "wait", "--for=condition=Effective=False", object]);
     let table = cluster.kubectl(&["-n", DEMO, "get", object]);
-    assert!(table.contains("EFFECTIVE") && table.ends_with("False"), "{table}");
+    assert!(table.contains("EFFECTIVE") && table.contains(" False "), "{table}");
     cluster.kubectl(&["-n", DEMO, "delete", object]);
 }

@@ -77,8 +77,9 @@ fn text(value: &Value) -> &str {
 
 /// Returns the permissions of the release's roles, as `COMPONENT: VERB RESOURCE`.
 fn granted_permissions(cluster: &Cluster) -> BTreeSet<String> {
-    // Exclude the cleanup roles, because they are only used when the release is uninstalled later.
-    let label = "app.kubernetes.io/instance=lictor,app.kubernetes.io/component!=cleanup";
+    // The cleanup roles are used only when the release is uninstalled later, and the user roles never.
+    let label =
+        "app.kubernetes.io/instance=lictor,app.kubernetes.io/component notin (cleanup,user-role)";
     let roles = cluster.kubectl(&["get", "clusterroles,roles", "-A", "-l", label, "-o", "json"]);
     let roles: Value = serde_json::from_str(&roles).expect("kubectl writes JSON");
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();

@@ -10,8 +10,9 @@ use std::{
 use crate::kubectl::Cluster;
 
 /// Modules whose steps need the nodes or the images of `tests/kubernetes/cluster`.
-const TEST_CLUSTER_MODULES: [&str; 9] = [
+const TEST_CLUSTER_MODULES: [&str; 10] = [
     "adoption",
+    "defaults",
     "rebuild",
     "chart_gateways",
     "cni",
@@ -23,12 +24,13 @@ const TEST_CLUSTER_MODULES: [&str; 9] = [
 ];
 
 /// Steps and modules that only a full run includes. No routine step may depend on their effects.
-const SLOW_STEPS: [&str; 8] = [
+const SLOW_STEPS: [&str; 9] = [
     "gateway::production::drain_fails_no_request",
     "servers::scale_down_keeps_leader",
     "peering::consul",
     "migration",
     "programs::redis",
+    "defaults::rollback_from_strict_keeps_the_server",
     "rebuild",
     "adoption::remove_release",
     "datacenters",

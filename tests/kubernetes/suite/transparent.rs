@@ -54,7 +54,7 @@ pub(crate) fn pods_call_services_by_name(cluster: &Cluster) {
         let found = ["get", "serviceaccount/default", "configmap/lictor-roots"];
         cluster.try_kubectl(&[&["-n", TRANSPARENT], &found[..]].concat())
     });
-    let commands = docs::below("transparent.md", "## Enable it").replace("shop", TRANSPARENT);
+    let commands = docs::below("transparent.md", "## Add a namespace").replace("shop", TRANSPARENT);
     let done = cluster.run("bash", &["-euo", "pipefail", "-c", &commands], "");
     done.unwrap_or_else(|error| panic!("{error}"));
     let upstream = ", lictor.dev/connect-service-upstreams: \"library:5000\"";
@@ -84,8 +84,7 @@ pub(crate) fn pods_call_services_by_name(cluster: &Cluster) {
     let address = "jsonpath={.items[0].status.podIP}";
     let address = kubectl(cluster, &["get", "pods", "-l", injected, "-o", address]);
     for place in [format!("{address}:8080"), format!("library.{TRANSPARENT}")] {
-        let answer = cluster.client(&format!("timeout 5 wget -qO- http://{place}"));
-        assert!(answer.contains("refused"), "{place}: {answer}");
+        cluster.assert_refuses_plaintext(&place);
     }
     let outside = "dig +tcp +search +short kubernetes.default.svc; \
                    echo | timeout 5 openssl s_client -connect kubernetes.default:443 2>&1 || true";

@@ -1,4 +1,4 @@
-# One of two transparent Deployments that call each other, by Service name and through an explicit upstream.
+# One of two Deployments that call each other, at HOST and through an explicit upstream.
 # The pod logs "ok" after every twenty calls, and one other line for each failed call.
 apiVersion: v1
 kind: ServiceAccount
@@ -43,9 +43,9 @@ spec:
                 response=$(timeout 10 wget -qO- http://$1 2>&1)
                 [ "$response" = PEER ] || { echo "$(date +%T) $1 failed: $response"; false; }
               }
-              while [ -n "$WAIT" ] && ! { call PEER && call 127.0.0.1:5000; } > /dev/null; do sleep 0.2; done
+              while [ -n "$WAIT" ] && ! { call HOST && call 127.0.0.1:5000; } > /dev/null; do sleep 0.2; done
               while :; do
-                for i in $(seq 10); do call PEER; call 127.0.0.1:5000; sleep 0.1; done
+                for i in $(seq 10); do call HOST; call 127.0.0.1:5000; sleep 0.1; done
                 echo ok
               done
           ports: [{containerPort: 8080}]

@@ -16,10 +16,10 @@ use crate::{
 /// How long traffic keeps running while the Helm release is uninstalled.
 pub(super) const AWAY: Duration = Duration::from_secs(10);
 
-pub(super) fn run_helm(cluster: &Cluster, arguments: &[&str]) {
+pub(super) fn run_helm(cluster: &Cluster, arguments: &[&str]) -> String {
     let wait = ["-n", SYSTEM, "--wait", "--timeout=5m"];
     let done = cluster.run("helm", &[arguments, &wait[..]].concat(), "");
-    done.unwrap_or_else(|error| panic!("{error}"));
+    done.unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// Writes a unique value to the KV store and returns it.

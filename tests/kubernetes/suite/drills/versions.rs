@@ -1,199 +1,146 @@
-//! Scenarios that upgrade the release from an older version under load.
+//! Scenarios that upgrade from the last release under load.
 //!
 //! The servers raise their feature level when the last one is upgraded, and older versions cannot
 //! read the data afterwards. The scenarios therefore roll back while only one server is upgraded.
 
-use std::{env, path::PathBuf};
+use std::env;
 
 use super::{
-    CHAIN, LossWindow, Stage, complete,
+    CHAIN, LossWindow, Stage,
     faults::{field, node},
-    qualified::{self, PlainNames},
     releases::{AWAY, holds, recycle_released_volumes, run_helm, store, uninstall},
     restart,
     traffic::Traffic,
 };
 use crate::{
-    chain,
+    adoption, chain,
     install::CHART_VALUES,
-    kubectl::{Cluster, DEMO, SYSTEM, TRANSPARENT_LABELS, UPGRADE_NAMESPACE},
+    kubectl::{Cluster, DEMO, SYSTEM, UPGRADE_NAMESPACE, eventually},
     stream::Stream,
 };
 
-/// An older version of the chart and its images.
-struct OlderVersion {
-    commit: &'static str,
-    /// The environment variable that names the directory of the image archives.
-    images_variable: &'static str,
-    /// The chart value that sets the image registry.
-    registry_key: &'static str,
-    values: &'static str,
-}
-
-/// The last version with the original layout of `values.yaml`.
-const FIRST_VERSION: OlderVersion = OlderVersion {
-    commit: "48c6b90",
-    images_variable: "LICTOR_OLD_IMAGES",
-    registry_key: "global.image.registry",
-    values: "dns.coredns.manage=true,server.replicas=3",
-};
-/// The last version whose sidecars do not receive Service routes.
-const PREVIOUS_VERSION: OlderVersion = OlderVersion {
-    commit: "20595ecb",
-    images_variable: "LICTOR_PREVIOUS_IMAGES",
-    registry_key: "global.imageRegistry",
-    values: CHART_VALUES,
-};
-/// The last version whose sidecars handle HTTP only on a pod's default port.
-const SINGLE_HTTP_PORT_VERSION: OlderVersion = OlderVersion {
-    commit: "b9858f4e",
-    images_variable: "LICTOR_SINGLE_HTTP_PORT_IMAGES",
-    ..PREVIOUS_VERSION
-};
-
-/// A preStop hook that delays an application's exit by three seconds. Applications need it with the
-/// oldest supported sidecar version. That version forwards client data without checking that the
-/// application still listens, so it loses calls to terminating pods.
-const PRE_STOP_HOOK: &str = "lifecycle: {preStop: {sleep: {seconds: 3}}}";
-/// Shell script that loads the archives in the directory `$1` as `$2/NAME`. All older versions have
-/// the same tag.
+const LAST_RELEASE: &str = "cf0f169d";
+const OLD_REGISTRY: &str = "localhost/last-release";
+/// Shell script that loads the archives in the directory `$1` as `$2/NAME`. The archives can have the
+/// same tags as the images under test, which it therefore restores.
 const LOAD_IMAGES_SCRIPT: &str = r#"
-tests/kubernetes/cluster load "$1"/*.tar
+tag() { tests/kubernetes/cluster ctr images tag --force "$1/$name:0.5.0" "$2/$name:0.5.0"; }
 for name in lictor lictor-sidecar lictor-operator; do
-  tests/kubernetes/cluster ctr images tag --force "localhost/$name:0.1.0" "$2/$name:0.1.0"
+  tag localhost localhost/under-test
+  tests/kubernetes/cluster load "$1/$name.tar"
+  tag localhost "$2"
+  tag localhost/under-test localhost
 done"#;
 
 /// The two Deployments of `pair.yaml`.
 const PEER_DEPLOYMENTS: [&str; 2] = ["east", "west"];
 
-impl OlderVersion {
-    /// Returns the directory of the image archives, or prints why the drill is skipped.
-    fn image_directory(&self) -> Option<PathBuf> {
-        let images = node().and(env::var_os(self.images_variable));
-        if images.is_none() {
-            let variable = self.images_variable;
-            println!("    skipped: this drill needs {variable} and the cluster of run.sh");
-        }
-        images.map(PathBuf::from)
-    }
-
-    fn registry(&self) -> String {
-        format!("localhost/{}", self.commit)
-    }
-
-    /// Replaces the release and its data with this version, and applies `example`. Returns `None`
-    /// if the images are not available.
-    fn reinstall_release(&self, stage: &mut Stage<'_>, example: &str) -> Option<()> {
-        let (cluster, images) = (stage.cluster, self.image_directory()?.display().to_string());
-        let shell = |script: &str, arguments: &[&str]| {
-            let bash = ["-euo", "pipefail", "-c", script, "bash"];
-            let done = cluster.run("bash", &[&bash[..], arguments].concat(), "");
-            done.unwrap_or_else(|error| panic!("{error}"));
-        };
-        stage.traffic.end();
-        uninstall(cluster);
-        cluster.kubectl(&["-n", SYSTEM, "delete", "pvc", "--all"]);
-        cluster.kubectl(&["delete", "crd", "-l", "app.kubernetes.io/name=lictor"]);
-        recycle_released_volumes(cluster);
-
-        let registry = self.registry();
-        shell(LOAD_IMAGES_SCRIPT, &[&images, &registry]);
-        let directory = tempfile::tempdir().expect("a temporary directory can be created");
-        let path = directory.path().display().to_string();
-        shell(r#"git archive "$1" charts/lictor | tar -x -C "$2""#, &[self.commit, &path]);
-        let chart = format!("{path}/charts/lictor");
-        let values = format!("{},{}={registry}", self.values, self.registry_key);
-        run_helm(cluster, &["install", "lictor", &chart, "--set", &values]);
-
-        cluster.apply(example).unwrap_or_else(|error| panic!("{error}"));
-        restart(cluster, DEMO, &CHAIN);
-        stage.traffic = Traffic::start(cluster);
-        Some(())
-    }
+fn chart_values(profile: &str, registry: &str) -> String {
+    format!("{CHART_VALUES},global.profile={profile},global.imageRegistry={registry}")
 }
 
-/// Upgrades the operator, and the servers whose ordinal is at least `partition`.
-fn upgrade_release(cluster: &Cluster, partition: u32) {
-    let registry = &cluster.registry;
-    let values = format!(
-        "{CHART_VALUES},global.imageRegistry={registry},server.updatePartition={partition}"
-    );
-    run_helm(cluster, &["upgrade", "lictor", "charts/lictor", "--set", &values]);
-}
-
-/// Upgrades from the chart's first version. Old sidecars must work with new servers.
-pub(super) fn upgrade_from_first_version(stage: &mut Stage<'_>) -> Option<LossWindow> {
+/// Replaces the release and its data with the last release. Returns `None` if its images are not
+/// available.
+fn install_last_release(stage: &mut Stage<'_>, profile: &str) -> Option<()> {
     let cluster = stage.cluster;
-    let probe = "readinessProbe:";
-    let with_hook = format!("{PRE_STOP_HOOK}\n          {probe}");
-    FIRST_VERSION
-        .reinstall_release(stage, &chain::manifests(cluster).replace(probe, &with_hook))?;
-    let value = store(cluster);
-    upgrade_release(cluster, 2);
-    holds(cluster, &value);
-    run_helm(cluster, &["rollback", "lictor", "1"]);
-    holds(cluster, &value);
-    stage.traffic.go_on(AWAY);
+    let Some(images) = node().and(env::var("LICTOR_OLD_IMAGES").ok()) else {
+        println!("    skipped: this drill needs LICTOR_OLD_IMAGES and the cluster of run.sh");
+        return None;
+    };
+    let shell = |script: &str, arguments: &[&str]| {
+        let bash = ["-euo", "pipefail", "-c", script, "bash"];
+        let done = cluster.run("bash", &[&bash[..], arguments].concat(), "");
+        done.unwrap_or_else(|error| panic!("{error}"));
+    };
+    stage.traffic.end();
+    uninstall(cluster);
+    cluster.kubectl(&["-n", SYSTEM, "delete", "pvc", "--all"]);
+    cluster.kubectl(&["-n", SYSTEM, "delete", "configmap/lictor-security-records"]);
+    cluster.kubectl(&["delete", "crd", "-l", "app.kubernetes.io/name=lictor"]);
+    recycle_released_volumes(cluster);
+    // The load generator knows the example by its plain names.
+    cluster.kubectl(&[
+        "label",
+        "--overwrite",
+        "namespace",
+        DEMO,
+        "lictor.dev/qualified-names=false",
+    ]);
 
-    upgrade_release(cluster, 0);
-    holds(cluster, &value);
-    restart(cluster, DEMO, &CHAIN[..2]);
-    complete(cluster);
-    stage.traffic.go_on(AWAY);
+    shell(LOAD_IMAGES_SCRIPT, &[&images, OLD_REGISTRY]);
+    let directory = tempfile::tempdir().expect("a temporary directory can be created");
+    let path = directory.path().display().to_string();
+    shell(r#"git archive "$1" charts/lictor | tar -x -C "$2""#, &[LAST_RELEASE, &path]);
+    let (chart, values) = (format!("{path}/charts/lictor"), chart_values(profile, OLD_REGISTRY));
+    run_helm(cluster, &["install", "lictor", &chart, "--set", &values]);
+
+    cluster.apply(&chain::manifests(cluster)).unwrap_or_else(|error| panic!("{error}"));
     restart(cluster, DEMO, &CHAIN);
-    None
+    stage.traffic = Traffic::start(cluster);
+    Some(())
 }
 
-pub(super) fn upgrade_from_previous_version(stage: &mut Stage<'_>) -> Option<LossWindow> {
-    upgrade_with_mixed_sidecars(stage, &PREVIOUS_VERSION)
+/// Upgrades the operator, and the servers whose ordinal is at least `partition`. Returns the notes.
+fn upgrade_release(cluster: &Cluster, profile: &str, partition: u32) -> String {
+    let values = chart_values(profile, &cluster.registry);
+    let values = format!("{values},server.updatePartition={partition}");
+    run_helm(cluster, &["upgrade", "lictor", "charts/lictor", "--set", &values])
 }
 
-pub(super) fn upgrade_from_single_http_port(stage: &mut Stage<'_>) -> Option<LossWindow> {
-    upgrade_with_mixed_sidecars(stage, &SINGLE_HTTP_PORT_VERSION)
+/// The pair calls only its upstreams, because its pods become transparent at their restart.
+pub(super) fn from_default_profile(stage: &mut Stage<'_>) -> Option<LossWindow> {
+    upgrade_with_mixed_sidecars(stage, "consul", "127.0.0.1:5000")
 }
 
-/// Upgrades from `version`. Old and new sidecars call each other in both directions, through
-/// explicit upstreams and through the transparent proxy. Their intentions name each pod's service,
-/// so a renamed pod would fail calls. Their namespaces request qualified names throughout.
+pub(super) fn from_strict_profile(stage: &mut Stage<'_>) -> Option<LossWindow> {
+    upgrade_with_mixed_sidecars(stage, "strict", "PEER")
+}
+
+/// Old and new sidecars call each other in both directions, through an upstream and at `host`. Their
+/// intentions name each pod's service, so a renamed pod would fail calls.
 fn upgrade_with_mixed_sidecars(
     stage: &mut Stage<'_>,
-    version: &OlderVersion,
+    profile: &str,
+    host: &str,
 ) -> Option<LossWindow> {
     let cluster = stage.cluster;
-    version.reinstall_release(stage, &chain::manifests(cluster))?;
+    install_last_release(stage, profile)?;
     let value = store(cluster);
-    let (old, new) = (version.registry(), cluster.registry.as_str());
-    let mut pair = PeerPods::deploy(cluster);
-    pair.assert_sidecars_are_from([&old, &old]);
-    let names = PlainNames::record_and_label(cluster);
+    let (old, new) = (OLD_REGISTRY, cluster.registry.as_str());
+    let mut pair = PeerPods::deploy(cluster, host);
+    pair.assert_sidecars_are_from([old, old]);
 
     // `corp-app` is in the middle of the chain. Its new sidecars call old sidecars and are called
     // by them. After the rollback, they also use old servers.
-    upgrade_release(cluster, 2);
+    upgrade_release(cluster, profile, 2);
     restart(cluster, DEMO, &["deployment/corp-app"]);
     run_helm(cluster, &["rollback", "lictor", "1"]);
     holds(cluster, &value);
     stage.traffic.go_on(AWAY);
 
-    upgrade_release(cluster, 0);
+    let notes = upgrade_release(cluster, profile, 0);
+    let changes = profile != "strict";
+    assert_eq!(notes.contains(&format!("next restart: {UPGRADE_NAMESPACE}.")), changes, "{notes}");
     holds(cluster, &value);
     stage.traffic.go_on(AWAY);
-    names.assert_unchanged();
-    qualified::check_namespace_intentions(cluster);
-    pair.assert_sidecars_are_from([&old, &old]);
+    eventually("doctor lists the namespaces that will change", 90, || {
+        let report = adoption::doctor(cluster);
+        let is_listed = report.contains("become transparent at their next restart");
+        if is_listed == changes { Ok(()) } else { Err(report) }
+    });
+    pair.assert_sidecars_are_from([old, old]);
     pair.replace_pod("east");
-    pair.assert_sidecars_are_from([new, &old]);
+    pair.assert_sidecars_are_from([new, old]);
     stage.traffic.go_on(AWAY);
     pair.replace_pod("west");
     pair.assert_sidecars_are_from([new, new]);
+    cluster.assert_refuses_plaintext(&format!("east.{UPGRADE_NAMESPACE}:80"));
     restart(cluster, DEMO, &CHAIN);
-    names.assert_unchanged();
-    names.remove_labels();
     pair.assert_no_failures_and_clean_up();
     None
 }
 
-/// Two transparent pods that call each other continuously and log the results.
+/// Two pods that call each other continuously and log the results.
 struct PeerPods<'a> {
     cluster: &'a Cluster,
     /// The name and the log of every pod that has run.
@@ -201,10 +148,11 @@ struct PeerPods<'a> {
 }
 
 impl<'a> PeerPods<'a> {
-    fn deploy(cluster: &'a Cluster) -> Self {
-        cluster.recreate_namespace(UPGRADE_NAMESPACE, &TRANSPARENT_LABELS);
+    fn deploy(cluster: &'a Cluster, host: &str) -> Self {
+        cluster.recreate_namespace(UPGRADE_NAMESPACE, &["lictor.dev/connect-inject=true"]);
+        let template = include_str!("pair.yaml").replace("HOST", host);
         for [name, peer] in [PEER_DEPLOYMENTS, [PEER_DEPLOYMENTS[1], PEER_DEPLOYMENTS[0]]] {
-            let yaml = include_str!("pair.yaml").replace("NAME", name).replace("PEER", peer);
+            let yaml = template.replace("NAME", name).replace("PEER", peer);
             cluster.apply_to(UPGRADE_NAMESPACE, &yaml).unwrap_or_else(|error| panic!("{error}"));
         }
         let mut pair = Self { cluster, logs: Vec::new() };
