@@ -24,6 +24,8 @@ fetch() { # Kubernetes and helm as conda-forge has built them
   # not --quiet: that hides errors, too
   micromamba create --yes --prefix "$work" --override-channels --channel conda-forge \
     "kubernetes-server=${kubernetes#v}" "kubernetes-client=${kubernetes#v}" "kubernetes-helm=${helm#v}" >&2 || return 1
+  # mv refuses to replace a hard link to the same cached package.
+  rm -f "${programs[@]/#/$bin/}"
   mv "${programs[@]/#/$work/bin/}" "$bin/" || return 1
   rm -rf "$work"
 }
