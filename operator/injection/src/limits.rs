@@ -19,6 +19,8 @@ use crate::{quantity, resources::quantity_value, validate::InjectionError};
 const MEBIBYTE: f64 = 1024.0 * 1024.0;
 /// Tolerance of comparisons, which is far below Kubernetes' precision of a thousandth.
 const TOLERANCE: f64 = 1e-6;
+/// The CPU limit of the redirect container, which runs for a few milliseconds.
+const REDIRECT_CPU_LIMIT: f64 = 0.1;
 
 /// A resource that the sidecar uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -219,6 +221,18 @@ pub(crate) fn fit(
     Ok(())
 }
 
+/// Turns a copy of the sidecar's `resources` into those of the redirect container. It runs beside the
+/// sidecar, so a quota counts the sum of their limits. A limit between the sidecar's request and its
+/// limit satisfies the same LimitRanges.
+pub(crate) fn lower_for_redirect(resources: &mut Value) {
+    let [request, limit] =
+        ["requests", "limits"].map(|list| quantity_value(&resources[list]["cpu"]));
+    let lowered = request.unwrap_or_default().max(REDIRECT_CPU_LIMIT);
+    if request.is_some() && limit.is_some_and(|limit| limit > lowered) {
+        resources["limits"]["cpu"] = Resource::Cpu.format(lowered).into();
+    }
+}
+
 /// The combined rules for one resource of a container.
 struct Bounds {
     min: f64,
@@ -280,10 +294,11 @@ impl Bounds {
 }
 
 /// Returns a warning for each quota or pod maximum that has room for `count` pods only without their
-/// sidecars. `sidecar` is the sidecar's `resources`.
+/// sidecars. `sidecar` and `redirect` are the `resources` of the injected containers.
 pub(crate) fn room_warnings(
     spec: &PodSpec,
     sidecar: &Value,
+    redirect: &Value,
     count: u32,
     constraints: &[Constraint],
 ) -> Vec<String> {
@@ -308,7 +323,11 @@ pub(crate) fn room_warnings(
             }
         };
         let own: f64 = spec.containers.iter().filter_map(of_container).sum();
-        let added = quantity_value(&sidecar[amount.list()][resource.name()])?;
+        let of_injected =
+            |resources: &Value| quantity_value(&resources[amount.list()][resource.name()]);
+        // The redirect container ends before the application starts.
+        let added =
+            of_injected(sidecar)? + (of_injected(redirect).unwrap_or_default() - own).max(0.0);
         let fits = |each: f64| each * count <= room + TOLERANCE;
         (fits(own) && !fits(own + added)).then(|| {
             format!(

@@ -103,7 +103,11 @@ impl Sidecar {
     pub fn room_warnings(&self, pod: &Pod, count: u32, constraints: &[Constraint]) -> Vec<String> {
         let spec = pod.spec.as_ref().filter(|spec| spec.resources.is_none());
         let resources = &self.container["resources"];
-        spec.map(|spec| limits::room_warnings(spec, resources, count, constraints))
+        let redirect = self
+            .redirect
+            .as_ref()
+            .map_or(&Value::Null, |redirect| &redirect.container()["resources"]);
+        spec.map(|spec| limits::room_warnings(spec, resources, redirect, count, constraints))
             .unwrap_or_default()
     }
 }

@@ -20,7 +20,7 @@ use lictor_operator_base::{
 };
 use serde_json::{Value, json};
 
-use crate::validate::InjectionError;
+use crate::{limits, validate::InjectionError};
 
 /// Prefix of the annotations that exclude traffic from redirection.
 const EXCLUDE_PREFIX: &str = "transparent-proxy-exclude-";
@@ -89,6 +89,9 @@ impl Redirect {
             if let Some(value) = sidecar.get(field) {
                 container[field] = value.clone();
             }
+        }
+        if let Some(resources) = container.get_mut("resources") {
+            limits::lower_for_redirect(resources);
         }
         Ok(Self { container, rules, uses_cni })
     }

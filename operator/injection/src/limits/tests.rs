@@ -78,7 +78,7 @@ fn warns_only_if_the_sidecars_make_the_difference() {
     let app = json!({"name": "app", "resources": {"limits": {"cpu": "1"}}});
     let spec: PodSpec = serde_json::from_value(json!({"containers": [app]})).unwrap();
     let warnings = |count, constraints: &[Constraint]| {
-        room_warnings(&spec, &fitted(&[], constraints).unwrap(), count, constraints)
+        room_warnings(&spec, &fitted(&[], constraints).unwrap(), &Value::Null, count, constraints)
     };
     let constraints = quota(json!({"limits.cpu": "4"}), json!({"limits.cpu": "1"}));
     assert_eq!([2, 3, 4].map(|count| warnings(count, &constraints).len()), [0, 1, 0]);
@@ -88,4 +88,18 @@ fn warns_only_if_the_sidecars_make_the_difference() {
         "{text}"
     );
     assert_eq!(warnings(9, &range(json!({"type": "Pod", "max": {"memory": "32Mi"}}))).len(), 1);
+}
+
+#[test]
+fn redirect_container_counts_beside_the_sidecar() {
+    let app = json!({"name": "app", "resources": {"limits": {"cpu": "50m"}}});
+    let spec: PodSpec = serde_json::from_value(json!({"containers": [app]})).unwrap();
+    for (hard, count) in [("590m", 1), ("600m", 0)] {
+        let constraints = quota(json!({"limits.cpu": hard}), json!({}));
+        let sidecar = fitted(&[], &constraints).unwrap();
+        let mut redirect = sidecar.clone();
+        lower_for_redirect(&mut redirect);
+        assert_eq!(redirect["limits"]["cpu"], "100m");
+        assert_eq!(room_warnings(&spec, &sidecar, &redirect, 1, &constraints).len(), count);
+    }
 }
