@@ -42,6 +42,7 @@ pub struct RebuildMonitor {
     /// The index of a state that awaits no cluster. Thousands of streams ask about the same state.
     complete_index: AtomicU64,
     checkpoint_risk: ArcSwapOption<RebuildRisk>,
+    lost_data_risk: ArcSwapOption<RebuildRisk>,
     ca_risk: ArcSwapOption<RebuildRisk>,
     secondary_risks: ArcSwap<Vec<RebuildRisk>>,
 }
@@ -70,6 +71,7 @@ impl RebuildMonitor {
             has_checkpoint,
             complete_index,
             checkpoint_risk,
+            lost_data_risk: ArcSwapOption::empty(),
             ca_risk,
             secondary_risks,
         }
@@ -97,7 +99,8 @@ impl RebuildMonitor {
     }
 
     pub fn risks(&self) -> Vec<RebuildRisk> {
-        let risks = [&self.checkpoint_risk, &self.ca_risk].map(|it| it.load().as_deref().cloned());
+        let risks = [&self.checkpoint_risk, &self.lost_data_risk, &self.ca_risk]
+            .map(|risk| risk.load().as_deref().cloned());
         risks.into_iter().flatten().chain(self.secondary_risks.load().iter().cloned()).collect()
     }
 

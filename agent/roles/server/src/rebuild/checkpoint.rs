@@ -37,9 +37,11 @@ impl RebuildMonitor {
                     let checkpoint = read_checkpoint(kubernetes).await;
                     let loss = checkpoint.as_ref().ok().and_then(|it| it.records_loss.clone());
                     let lost_at = checkpoint.as_ref().ok().and_then(|saved| saved.data_lost_at);
+                    let lost =
+                        lost_at.and_then(|time| lost_data_risk(time, &expected, Timestamp::now()));
+                    self.lost_data_risk.store(lost.map(Arc::new));
                     checkpoint_risk(checkpoint, &expected)
                         .or_else(|| revocation_risk(&loss?, server.store().snapshot().ca.as_ref()?))
-                        .or_else(|| lost_data_risk(lost_at?, &expected, Timestamp::now()))
                         .or((!kubernetes.requires_checkpoint())
                             .then_some(RebuildRisk::OptionalCheckpoint))
                 }
