@@ -206,7 +206,8 @@ pub(super) fn build_explain_report(
                 format!("{source} cannot use every route and target of {destination}: {text}")
             }
             "intention" if has_open_ports => format!(
-                "{source} can reach the open ports of {destination}, but not through the mesh: {text}"
+                "{source} does not reach {destination} through the mesh, but callers that bypass \
+                 it reach the open ports: {text}"
             ),
             _ => format!("{source} does not reach {destination}: {text}"),
         }

@@ -3,6 +3,7 @@
 //! This is no access control. It keeps a client from making a change that the operator would undo.
 
 use lictor_api::{
+    list::join_first,
     names::ANY,
     namespace::{self, DEFAULT},
     peer_name,
@@ -23,6 +24,9 @@ use lictor_core::{
 use lictor_mesh::intention;
 
 use super::{Context, HttpError, Request, Response};
+
+/// Maximum number of sources that a warning names.
+const MAX_NAMED_SOURCES: usize = 20;
 
 /// The command to propose for a client's change.
 pub(super) struct Change {
@@ -142,8 +146,9 @@ impl<'a> Managed<'a> {
             {
                 source.make_emergency_deny();
                 let warning = format!(
-                    "this deny overrides the ServiceIntentions resource {resource} until you run: {}",
-                    lift(&source.name)
+                    "this deny overrides the ServiceIntentions resource {resource} until you run: {}{}",
+                    lift(&source.name),
+                    self.narrower_allows(&source.name)
                 );
                 (source, warning)
             }
@@ -190,6 +195,22 @@ impl<'a> Managed<'a> {
         intention::validate(&entry).map_err(HttpError::InvalidIntention)?;
         let command = IntentionCommand::Upsert { destination: entry.name, source };
         Ok(Change { command: Command::Intention(command.into()), warning: Some(warning) })
+    }
+
+    /// Returns a sentence about the sources that take precedence over a deny of `denied`, if any.
+    fn narrower_allows(&self, denied: &str) -> String {
+        let sources = self.intentions().into_iter().flat_map(|entry| &entry.sources);
+        let narrower = sources.filter(|source| {
+            source.name != denied
+                && source.action != Some(IntentionAction::Deny)
+                && namespace::Pattern::parse(denied).matches(&source.name)
+        });
+        match join_first(narrower.map(|source| &source.name), MAX_NAMED_SOURCES) {
+            names if names.is_empty() => names,
+            names => {
+                format!(". These sources are narrower and stay allowed, so deny each: {names}")
+            }
+        }
     }
 
     /// Returns whether `source` has the ID of another stored source, which the write would remove.

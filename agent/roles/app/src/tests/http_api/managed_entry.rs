@@ -81,6 +81,16 @@ async fn deny_is_marked_and_stays_a_deny_until_the_operator_replaces_it() {
 }
 
 #[tokio::test]
+async fn wildcard_deny_names_the_sources_that_stay_allowed() {
+    let agent = start().await;
+    let request = "PUT /v1/connect/intentions/exact?source=*&destination=api";
+    let response = agent.send(request, DENY).await;
+    let warning = response.header("x-lictor-warning").unwrap_or_default();
+    assert!(warning.ends_with("stay allowed, so deny each: web"), "{warning}");
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn release_applies_the_change_and_removes_the_owner() {
     for (request, body, sources) in [
         (format!("PUT /v1/config?{RELEASE}"), &*managed_entry(), 2),
