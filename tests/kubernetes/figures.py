@@ -153,10 +153,12 @@ def measure():
     print(f"| the webhook's own time, {ADMISSIONS} pods | p99 within {1000 * admissions():g} ms | 5 ms |", flush=True)
     direct, transparent = [], []
     for n in range(STARTS):
-        direct.append(start(f"direct-{n}", False)[0]["Ready"])
-        request("DELETE", f"{PODS}/direct-{n}")
-        until("the pod is gone", 30, lambda: '"NotFound"' in request("GET", f"{PODS}/direct-{n}", accept=(404,)))
-        transparent.append(start(f"figures-{n}", True))
+        # Only the other pod stays, because no application may share the user of a transparent sidecar.
+        name = f"transparent-{n}"
+        transparent.append(start(name, True))
+        request("DELETE", f"{PODS}/{name}")
+        until("the pod is gone", 30, lambda: '"NotFound"' in request("GET", f"{PODS}/{name}", accept=(404,)))
+        direct.append(start(f"figures-{n}", False)[0]["Ready"])
     starts, waits = zip(*transparent)
     print(f"| a pod's start waits for lictor | median {median(waits):.2f} s, longest {max(waits):.2f} s | 0.3 s |")
     steps = {step: median(one[step] for one in starts) for step in starts[0]}
