@@ -20,6 +20,8 @@
 //! its namespace, and then garbage collects the copies of the root CA ConfigMap. A leftover DNS
 //! forwarding rule affects only lictor's domain.
 
+mod intentions;
+
 use std::{sync::Arc, time::Duration};
 
 use kube::Client;
@@ -44,7 +46,7 @@ use crate::{
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(40);
 /// Total timeout of the requests to the servers.
 const SERVERS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for the statuses of Gateways and routes.
+/// Timeout for the statuses of intentions, Gateways and routes.
 const STATUSES_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before the cleanup is retried, if some objects could not be deleted.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -113,16 +115,7 @@ async fn clean_up_release(
             sleep(RETRY_INTERVAL).await;
             check_uninstalled(client, config).await?;
         }
-        if config.gateway_api.has_routes() {
-            let retired = timeout(
-                STATUSES_TIMEOUT,
-                Box::pin(gateways::retire_statuses(client, &gateways::ALL_KINDS)),
-            )
-            .await;
-            if let Err(error) = retired.map_err(BoxError::from).and_then(|it| Ok(it?)) {
-                tracing::warn!(%error, "failed to update the statuses of the Gateway API's objects");
-            }
-        }
+        Box::pin(retire_statuses(client, config)).await;
         // Delete the operator's own RBAC objects last, because the retries above need their
         // permissions.
         check_uninstalled(client, config).await?;
@@ -137,6 +130,24 @@ async fn clean_up_release(
         }
     };
     timeout(CLEANUP_TIMEOUT, work).await.unwrap_or(Err(CleanupError::TimedOut))
+}
+
+/// Corrects the statuses that would otherwise still claim an effect. Failures are logged.
+async fn retire_statuses(client: &Client, config: &Config) {
+    let of_gateways = async {
+        match config.gateway_api.has_routes() {
+            true => gateways::retire_statuses(client, &gateways::ALL_KINDS).await,
+            false => Ok(()),
+        }
+    };
+    let both = async {
+        let (of_intentions, of_gateways) =
+            tokio::join!(intentions::retire_statuses(client), of_gateways);
+        of_intentions.and(of_gateways).map_err(BoxError::from)
+    };
+    if let Err(error) = timeout(STATUSES_TIMEOUT, both).await.map_err(BoxError::from).flatten() {
+        tracing::warn!(%error, "failed to update the statuses of custom resources");
+    }
 }
 
 /// Checks that the release is still uninstalled. A reinstall reuses the names of all the objects

@@ -219,6 +219,8 @@ fn cleanup_permissions_survive_uninstall() {
         "secrets mesh-server-keys: delete get",
         "serviceaccounts mesh-operator: delete",
         "serviceaccounts mesh-operator: patch",
+        "serviceintentions: list",
+        "serviceintentions/status: patch",
         "services mesh-webhook: get",
         "statefulsets mesh-server: get",
     ];

@@ -36,8 +36,8 @@ const DETERMINISTIC_MODULES: [(&str, &[&str]); 22] = [
     ("sidecar/authorization/src", &["policy"]),
     ("sidecar/base/src", &["target"]),
     ("sidecar/net/src", &["protocol/frame"]),
-    ("operator/src", &["catalog", "controllers/pods/view", "corefile"]),
-    ("operator/base/src", &["annotations", "claims", "pod", "protocols"]),
+    ("operator/src", &["catalog", "controllers/pods/view"]),
+    ("operator/base/src", &["annotations", "claims", "corefile", "pod", "protocols"]),
     ("operator/gateway-api/src", &[]),
     ("operator/injection/src", &[]),
 ];

@@ -29,6 +29,9 @@ rules:
   - {apiGroups: [""], resources: [namespaces], resourceNames: [{{ .Release.Namespace }}], verbs: [get]}
   # Delete the copies of the mesh root certificates.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [lictor-roots], verbs: [list, delete]}
+  # Record that intentions are no longer enforced.
+  - {apiGroups: [consul.hashicorp.com], resources: [serviceintentions], verbs: [list]}
+  - {apiGroups: [consul.hashicorp.com], resources: [serviceintentions/status], verbs: [patch]}
   # Delete the webhook configuration if Helm did not.
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]

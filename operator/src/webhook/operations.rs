@@ -82,8 +82,8 @@ async fn uninstall_warning(client: &Client, config: &Config) -> Option<String> {
         Ok(Err(_)) | Err(_) => "pods may still be in the mesh".to_owned(),
     };
     Some(format!(
-        "{subject}. Their calls will fail when their certificates expire, and their replacements \
-         will be open to all. Install lictor again, and follow docs/kubernetes/leave.md first"
+        "{subject}. Their calls will fail when a destination restarts or a certificate expires, \
+         and their replacements will be open to all. Install lictor again, and follow docs/kubernetes/leave.md first"
     ))
 }
 

@@ -56,7 +56,18 @@ fn template_warnings(template: &Value, count: u32, injector: &Injector<'_>) -> V
             "its pods get no sidecar: {TRANSPARENT_PROXY} has no effect without \
              {LICTOR_PREFIX}{INJECT} on the namespace or the pod template"
         );
-        return (is_transparent == Some(true)).then_some(warning).into_iter().collect();
+        // A misspelled injection annotation would otherwise leave the pods open without a word.
+        let mut own = pod.annotations().clone();
+        own.retain(|key, _| key.starts_with(LICTOR_PREFIX));
+        let mut warnings = annotations::table::ignored_annotation_warnings(&own);
+        warnings.extend((is_transparent == Some(true)).then_some(warning));
+        if annotations::get(pod.labels(), INJECT) == Some("true") {
+            warnings.push(format!(
+                "its pods get no sidecar: {LICTOR_PREFIX}{INJECT} must be an annotation of the pod \
+                 template, not a label"
+            ));
+        }
+        return warnings;
     }
     match injector.plan(&pod, is_default) {
         Ok(None) => Vec::new(),

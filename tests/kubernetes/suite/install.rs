@@ -226,6 +226,9 @@ impl Drop for HeldPod<'_> {
 pub(crate) fn uninstall(cluster: &Cluster, before: &Before) {
     run_helm(cluster, &["uninstall", "lictor", "--wait", "--timeout=2m"]);
     chain::answers(cluster);
+    let reason =
+        r#"--for=jsonpath={.status.conditions[?(@.type=="Effective")].reason}=Uninstalled"#;
+    cluster.kubectl(&["-n", DEMO, "wait", reason, "serviceintentions/japan-app", "--timeout=60s"]);
     wait_for_only_expected_changes(cluster, before, |object| {
         let is_workload = object.split(' ').nth(1) == Some(DEMO);
         OBJECTS_KEPT_AFTER_UNINSTALL.iter().any(|kept| object.starts_with(kept))

@@ -30,8 +30,9 @@ pub const UNKNOWN_NAMESPACE: &str = "UnknownNamespace";
 pub enum Conflict {
     /// The entry was created through the CLI, the HTTP API or another cluster.
     #[error(
-        "config entry {name:?} was created outside this Kubernetes cluster: to adopt it, create \
-         the object in namespace {release:?} with annotation migrate-entry"
+        "config entry {name:?} was created outside this Kubernetes cluster, or released: delete it \
+         with lictor config delete, or adopt it with an object in namespace {release:?} that has \
+         the annotation lictor.dev/migrate-entry: \"true\""
     )]
     ExternallyManagedConfigError {
         name: String,

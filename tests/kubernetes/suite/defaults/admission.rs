@@ -33,6 +33,9 @@ fn wait_for_warning(cluster: &Cluster, texts: &[&str]) {
 }
 
 pub(crate) fn rejections_are_announced(cluster: &Cluster) {
+    let typo = deployment(cluster).replace("suite: lictor", "lictor.dev/conect-inject: \"true\"");
+    let warning = cluster.warnings(&["-n", NAMESPACE, "apply", "-f", "-"], &typo);
+    assert!(warning.contains("conect-inject is unknown"), "{warning}");
     cluster.recreate_namespace(SHOP, &[INJECT_LABEL, RESTRICTED_LABEL]);
     wait_for_warning(cluster, &["Pod Security", "cni.enabled=true", "transparent-proxy=false"]);
     cluster.kubectl(&["label", "namespace", SHOP, "pod-security.kubernetes.io/enforce-"]);

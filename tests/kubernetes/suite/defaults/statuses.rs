@@ -33,7 +33,7 @@ pub(crate) fn effective_means_enforced(cluster: &Cluster) {
     allow(cluster, &["corp-app"]);
     wait_for_effect(cluster, "True");
     // The Service selects this pod, which has no sidecar.
-    let open = single("open", &pod(cluster, "japan-app", "", "false", FOREVER));
+    let open = single("open", &pod(cluster, "japan-app", "", "true", FOREVER));
     cluster.apply_to(NAMESPACE, &open).expect("the pod is admitted");
     wait_for_effect(cluster, "False NoSidecar");
     kubectl(cluster, &["delete", "pod", "open"]);
