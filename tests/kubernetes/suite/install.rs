@@ -22,7 +22,8 @@ pub(crate) const CNI_NET_DIR: &str = "/run/cni/net.d";
 /// The objects that `helm uninstall` keeps according to `docs/kubernetes/upgrade.md#uninstall`. Each entry
 /// is a prefix of a line that `list_cluster_objects` returns. Kubernetes creates the APIService for
 /// the CRDs.
-const OBJECTS_KEPT_AFTER_UNINSTALL: [&str; 5] = [
+const OBJECTS_KEPT_AFTER_UNINSTALL: [&str; 6] = [
+    "Secret lictor lictor-encryption-key",
     "ConfigMap lictor lictor-security-records",
     "PersistentVolumeClaim lictor data-lictor-server-",
     "CustomResourceDefinition <none> ",
