@@ -135,7 +135,7 @@ pub(crate) fn deploy(cluster: &Cluster) {
     }
     for namespace in NAMESPACES {
         wait_for_all(cluster, namespace, "pod", "Ready");
-        wait_for_all(cluster, namespace, "serviceintentions", "Effective");
+        wait_for_all(cluster, namespace, "serviceintentions", "Synced");
     }
 }
 

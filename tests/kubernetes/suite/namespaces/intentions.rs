@@ -18,7 +18,7 @@ fn resource<'a>(name: &'a str, destination: &str, sources: Value) -> (&'a str, &
 /// Replaces the sources of `destination`, and waits until they are effective.
 pub(crate) fn set_sources(cluster: &Cluster, namespace: &str, destination: &str, sources: Value) {
     let name = if destination == "*" { "all" } else { destination };
-    cluster.apply_resources(namespace, "Effective", &[resource(name, destination, sources)]);
+    cluster.apply_resources(namespace, "Synced", &[resource(name, destination, sources)]);
 }
 
 /// Returns the transparent and the explicit call from `caller` to production's `hashi-app`.
