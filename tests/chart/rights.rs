@@ -7,6 +7,24 @@ use serde_yaml::Value;
 
 use crate::objects::{shipped, text, title};
 
+/// The custom resources that the operator always follows.
+const RESOURCE_KINDS: [&str; 14] = [
+    "exportedservices",
+    "ingressgateways",
+    "jwtproviders",
+    "meshes",
+    "peeringacceptors",
+    "peeringdialers",
+    "proxydefaults",
+    "registrations",
+    "servicedefaults",
+    "serviceintentions",
+    "serviceresolvers",
+    "servicerouters",
+    "servicesplitters",
+    "terminatinggateways",
+];
+
 /// The operator's additional permissions with `gatewayAPI.enabled`.
 const GATEWAY_API_PERMISSIONS: [&str; 28] = [
     "clusterrolebindings mesh-system:mesh-cleanup-gateways: delete patch",
@@ -109,26 +127,10 @@ fn operator_has_exactly_required_permissions() {
         "services: list watch",
         "serviceintentions: patch",
     ];
-    let kinds = [
-        "exportedservices",
-        "ingressgateways",
-        "jwtproviders",
-        "meshes",
-        "peeringacceptors",
-        "peeringdialers",
-        "proxydefaults",
-        "registrations",
-        "servicedefaults",
-        "serviceintentions",
-        "serviceresolvers",
-        "servicerouters",
-        "servicesplitters",
-        "terminatinggateways",
-    ];
     let named = |fullname: &str| {
         let mut lines = always.map(str::to_owned).to_vec();
-        lines.extend(kinds.map(|kind| format!("{kind}: list watch")));
-        lines.extend(kinds.map(|kind| format!("{kind}/status: patch")));
+        lines.extend(RESOURCE_KINDS.map(|kind| format!("{kind}: list watch")));
+        lines.extend(RESOURCE_KINDS.map(|kind| format!("{kind}/status: patch")));
         lines.extend([
             format!("configmaps {fullname}-injection-history: get patch"),
             "configmaps lictor-checkpoint: get patch".to_owned(),
