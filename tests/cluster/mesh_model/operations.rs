@@ -256,14 +256,7 @@ impl Operation {
                 model.revocations += usize::from(revokes);
             }
             // The token would not reach the secondary.
-            Repair(it)
-                if matches!(
-                    model.faults.get(&it),
-                    Some(Fault::TokenDeleted | Fault::TokenRevoked)
-                ) && model.has_fault(Part::Wan) =>
-            {
-                return None;
-            }
+            Repair(part) if lacks_token(model, part) && model.has_fault(Part::Wan) => return None,
             Repair(it) => _ = model.faults.remove(&it),
             Restart(it) if it.node().is_some() && can_disturb(model, it) => {}
             RestartWithoutServers(it)
@@ -361,6 +354,10 @@ impl Operation {
 /// A disturbed server delays updates, but excuses no failure.
 fn reconnect(dc: Dc) -> (Part, Fault) {
     (Part::Agent(Node::Server(dc, 1)), Fault::Killed)
+}
+
+fn lacks_token(model: &Model, part: Part) -> bool {
+    matches!(model.faults.get(&part), Some(Fault::TokenDeleted | Fault::TokenRevoked))
 }
 
 /// Returns whether neither the instance nor its agent has a fault.
