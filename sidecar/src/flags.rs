@@ -121,7 +121,8 @@ pub(crate) enum Command {
         #[arg(long, env = "LICTOR_ADMIN", default_value_t = POD_ADMIN_ADDRESS, value_name = "ADDR:PORT")]
         admin: SocketAddr,
         /// Seconds to wait until the sidecar is ready
-        #[arg(long, env = lictor_api::contract::ENV_PROBE_WAIT, default_value_t = 0, value_name = "SECONDS")]
+        #[arg(long, env = lictor_api::contract::ENV_PROBE_WAIT, default_value_t = 0, value_name = "SECONDS",
+            value_parser = integer_in_range::<u16>(0..=3600))]
         wait: u16,
     },
     /// Install rules that redirect this machine's or pod's connections to a sidecar; requires root
