@@ -15,7 +15,7 @@ use super::{
     pod::CLUSTER,
     topology::{Caller, Dc, Node, Service},
 };
-use crate::federation::{entries, get, wait_for};
+use crate::federation::{MANAGEMENT_TOKEN, entries, get, wait_for};
 
 /// Every flow makes calls within this time, so a proxy that follows the snapshot is caught.
 const OPERATOR_DELAY: Duration = Duration::from_secs(2);
@@ -60,7 +60,8 @@ pub(super) fn deny_in_emergency(
         ("-deny -release", true, "no longer has any effect"),
     ] {
         let names = format!("{} {}", caller.name(), service.name());
-        let output = secondary.sh(&format!("consul intention create -replace {flags} {names}"));
+        let command = format!("consul intention create -token {MANAGEMENT_TOKEN} -replace");
+        let output = secondary.sh(&format!("{command} {flags} {names}"));
         let has_message = String::from_utf8_lossy(&output.stderr).contains(message);
         assert!(output.status.success() == is_accepted && has_message, "{flags}: {output:?}");
     }
