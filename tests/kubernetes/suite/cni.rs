@@ -8,7 +8,7 @@ use crate::{
     workloads::{FOREVER, indent, pod, single},
 };
 
-const NODES: [&str; 2] = ["node1", "node2"];
+pub(crate) const NODES: [&str; 2] = ["node1", "node2"];
 const PLUGIN_NAME: &str = "lictor-cni";
 
 const MANIFESTS: &str = "apiVersion: v1
@@ -59,6 +59,11 @@ fn run_plugin_on(cluster: &Cluster, nodes: &[&str]) {
         PLUGIN_NAME,
         "--timeout=90s",
     ]);
+    wait_for_plugin_on(cluster, nodes);
+}
+
+/// Waits until exactly `nodes` have the plugin.
+pub(crate) fn wait_for_plugin_on(cluster: &Cluster, nodes: &[&str]) {
     eventually("the nodes have the plugin", 60, || match nodes_with_plugin(cluster) {
         found if found == nodes => Ok(()),
         found => Err(format!("{found:?}")),
@@ -135,8 +140,5 @@ pub(crate) fn uninstall_removes_plugin(cluster: &Cluster, _: &Before) {
         println!("  skipped: this step needs the cluster that run.sh creates");
         return;
     }
-    eventually("no node uses the plugin", 30, || match nodes_with_plugin(cluster) {
-        nodes if nodes.is_empty() => Ok(()),
-        nodes => Err(format!("{nodes:?}")),
-    });
+    wait_for_plugin_on(cluster, &[]);
 }

@@ -4,10 +4,10 @@
 use std::{collections::BTreeSet, thread};
 
 use crate::{
-    chain, identity,
+    chain, cni, identity,
     kubectl::{Cluster, DEMO, DIRECT_LABEL, RESTRICTED_LABEL, SYSTEM, eventually},
     ownership::SUITE_LABEL,
-    workloads,
+    steps, workloads,
 };
 
 /// Chart values for the suite: three servers, metrics, cluster DNS and opt-in catalog sync. With the
@@ -158,14 +158,23 @@ pub(crate) fn helm_test(cluster: &Cluster) {
 pub(crate) fn upgrade(cluster: &Cluster) {
     let mut changes = "global.extraLabels.suite=upgraded".to_owned();
     if cluster.is_test_cluster() {
-        // The release's namespace is `restricted`, which does not allow the plugin's volumes.
-        changes += &format!(
-            ",connectInject.cni.enabled=true,connectInject.cni.namespace=kube-system,\
-             connectInject.cni.cniBinDir={CNI_BIN_DIR},connectInject.cni.cniNetDir={CNI_NET_DIR}"
-        );
+        changes += &format!(",{}", cni_values());
     }
+    change_values(cluster, &changes);
+}
+
+/// Returns the values that enable the CNI plugin. It runs in `kube-system`, because the release's
+/// namespace is `restricted`, which does not allow the plugin's volumes.
+fn cni_values() -> String {
+    format!(
+        "connectInject.cni.enabled=true,connectInject.cni.namespace=kube-system,\
+         connectInject.cni.cniBinDir={CNI_BIN_DIR},connectInject.cni.cniNetDir={CNI_NET_DIR}"
+    )
+}
+
+fn change_values(cluster: &Cluster, changes: &str) {
     let arguments = ["upgrade", "lictor", "charts/lictor", "--reset-then-reuse-values", "--set"];
-    run_helm(cluster, &[&arguments[..], &[changes.as_str(), "--wait", "--timeout=4m"]].concat());
+    run_helm(cluster, &[&arguments[..], &[changes, "--wait", "--timeout=4m"]].concat());
 }
 
 /// Reinstalls while the old operator is still cleaning up and an old server pod is still
@@ -249,9 +258,14 @@ pub(crate) fn install_again(cluster: &Cluster, _: &Before) {
 }
 
 /// Deleting the release's namespace without Helm removes everything except the CRDs, including the
-/// Corefile block.
+/// Corefile block and the CNI plugin in another namespace.
 pub(crate) fn delete_namespaces(cluster: &Cluster, before: &Before) {
+    if cluster.is_test_cluster() && steps::is_full_run() {
+        change_values(cluster, &cni_values());
+        cni::wait_for_plugin_on(cluster, &cni::NODES);
+    }
     delete_namespaces_and_crds(cluster);
+    cni::uninstall_removes_plugin(cluster, before);
     wait_for_only_expected_changes(cluster, before, |object| {
         [SYSTEM, DEMO].iter().any(|own| object.split(' ').skip(1).any(|part| part == *own))
     });

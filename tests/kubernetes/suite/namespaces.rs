@@ -136,6 +136,10 @@ pub(crate) fn deploy(cluster: &Cluster) {
     for namespace in NAMESPACES {
         wait_for_all(cluster, namespace, "pod", "Ready");
         wait_for_all(cluster, namespace, "serviceintentions", "Synced");
+        // The entry service has an open port, so its intentions are never fully enforced.
+        let wait = "wait --for=condition=Effective serviceintentions --timeout=60s \
+                    --field-selector=metadata.name!=hashicorpjapan-app";
+        cluster.kubectl(&Vec::from_iter(["-n", namespace].into_iter().chain(wait.split(' '))));
     }
 }
 

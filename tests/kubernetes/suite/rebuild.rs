@@ -77,6 +77,15 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     cluster.kubectl(&["label", "namespace", NAMESPACE, "lictor.dev/qualified-names=false"]);
     let (names, denied) = (owners(cluster), Load::start(cluster, BATCH, "http://api"));
     write_remote_intention(cluster);
+    let pair = ["retired", "api"].map(|name| format!("{name}.{NAMESPACE}"));
+    let intention = |command: &[&str]| {
+        lictor(cluster, &[&["intention"], command, &[pair[0].as_str(), &pair[1]]].concat())
+    };
+    intention(&["create", "-deny"]);
+    wait_for_text(&pair[0], || {
+        let listed = "jsonpath={.status.emergencyDenies}";
+        cluster.try_kubectl(&["-n", NAMESPACE, "get", "serviceintentions/api", "-o", listed])
+    });
     let pods = saved_records(cluster, 2).pods;
     assert!(pods.values().any(|it| it.0.len() > 1), "the adoption has replaced pods: {pods:?}");
     operator::stop(cluster);
@@ -95,6 +104,8 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
     wait_for_rebuild(cluster, &names);
     assert!(cluster.event(SYSTEM, "ServerDataLost", "lictor-server").contains("lost their data"));
     wait_for_text("the servers lost their data at", || Ok(doctor(cluster)));
+    assert!(intention(&["get"]).contains("deny"), "the status restores the emergency deny");
+    intention(&["delete"]);
     let remote = ["-kind=service-intentions", "-name=remote"];
     assert!(lictor(cluster, &[&["config", "read"], &remote[..]].concat()).contains("deny"));
     // The deletion tells the new servers' records from the old ones.

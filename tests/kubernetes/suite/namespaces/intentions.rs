@@ -15,7 +15,7 @@ fn resource<'a>(name: &'a str, destination: &str, sources: Value) -> (&'a str, &
     ("ServiceIntentions", name, json!({"destination": {"name": destination}, "sources": sources}))
 }
 
-/// Replaces the sources of `destination`, and waits until they are effective.
+/// Replaces the sources of `destination`, and waits until the servers store them.
 pub(crate) fn set_sources(cluster: &Cluster, namespace: &str, destination: &str, sources: Value) {
     let name = if destination == "*" { "all" } else { destination };
     cluster.apply_resources(namespace, "Synced", &[resource(name, destination, sources)]);
