@@ -5,6 +5,8 @@
 //!
 //! INVARIANT: injection never makes a valid pod invalid, whichever annotations the user sets.
 
+mod own_probes;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
@@ -27,13 +29,14 @@ use lictor_operator_base::{
     annotations::{self, InvalidValue, Pairs, parse_path},
     config::{self, Config},
     contract::{
-        ENABLED, FIXED_PORTS, READY_PORT, SIDECAR, SIDECAR_IMAGE_UID, SIDECAR_PROGRAM,
-        STATE_VOLUME, TRANSPARENT_PROXY, TRANSPARENT_STATUS, VOLUME,
+        ENABLED, FIXED_PORTS, READY_PORT, SIDECAR, SIDECAR_IMAGE_UID, STATE_VOLUME,
+        TRANSPARENT_PROXY, TRANSPARENT_STATUS, VOLUME,
     },
     pod,
 };
 use serde_json::{Value, json};
 
+use self::own_probes::{probe_wait_seconds, sidecar_probes};
 use crate::{
     limits::{self, Constraint},
     probes::{self, MAX_RELAYS, RelaySettings},
@@ -46,20 +49,11 @@ use crate::{
 
 /// The unspecified address, for both IPv4 and IPv6.
 const UNSPECIFIED_ADDRESS: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
-/// Default kubelet timeout for the sidecar's probes. It is longer than the probe command's own
-/// two-second timeout.
-const PROBE_TIMEOUT_SECONDS: u32 = 3;
-/// Time for which one run of the startup probe waits for the sidecar.
-const PROBE_WAIT_SECONDS: u32 = 10;
-/// Period of the optional readiness and liveness probes.
-const PROBE_PERIOD_SECONDS: u32 = 10;
 /// Maximum value of an annotation that gives a duration in seconds. Values above one day are
 /// rejected as mistakes.
 const MAX_SECONDS: u32 = 86_400;
 const CALLER_ADDRESS_ANNOTATION: &str = "transparent-proxy-caller-address";
 const HOOK_SOURCES_ANNOTATION: &str = "hook-sources";
-const PROBE_TIMEOUT_ANNOTATION: &str = "sidecar-probe-check-timeout-seconds";
-const PROBE_THRESHOLD_ANNOTATION: &str = "sidecar-probe-failure-threshold";
 const GRACE_PERIOD_ANNOTATION: &str = "sidecar-proxy-lifecycle-shutdown-grace-period-seconds";
 
 /// Inputs to injection other than the pod and the chart's settings.
@@ -502,73 +496,6 @@ pub(super) fn container_env(
         [(ENV_SERVERS, servers.to_owned()), (ENV_SERVER_NAME, config.servers.name.clone())];
     let given = servers.into_iter().chain(non_default_variables(settings)).chain(more);
     of_pod.chain(given.map(|(name, value)| json!({"name": name, "value": value}))).collect()
-}
-
-/// Returns how long each run of the startup probe waits for the sidecar. Returns `None` if the pod
-/// has other probes for the sidecar, or sets the probe's limits itself.
-fn probe_wait_seconds(
-    pairs: &Pairs,
-    sidecar: &config::Sidecar,
-    has_http_probes: bool,
-) -> Option<u32> {
-    let is_tuned = [PROBE_TIMEOUT_ANNOTATION, PROBE_THRESHOLD_ANNOTATION]
-        .iter()
-        .any(|name| annotations::get(pairs, name).is_some());
-    let wait = sidecar.startup_failure_seconds.min(PROBE_WAIT_SECONDS);
-    (wait > 0 && !is_tuned && !has_http_probes && sidecar.liveness_failure_seconds == 0)
-        .then_some(wait)
-}
-
-/// Returns the sidecar's own probes, by field name.
-///
-/// By default there is only a startup probe. The sidecar should stay ready while the servers are
-/// down. Periodic exec probes would also use more node resources than the sidecar itself, whereas
-/// HTTP probes are cheap.
-///
-/// A `postStart` hook cannot replace the startup probe. Kubelet publishes the pod IP only after the
-/// hook finishes, and the sidecar gets no certificate without that IP.
-fn sidecar_probes(
-    pairs: &Pairs,
-    sidecar: &config::Sidecar,
-    has_http_probes: bool,
-    wait_seconds: Option<u32>,
-) -> Result<Vec<(&'static str, Value)>, InvalidValue> {
-    let number = |name| annotations::parse(pairs, name, "a whole number", seconds);
-    let period = number("sidecar-probe-period-seconds")?.unwrap_or(1).max(1);
-    let timeout = number(PROBE_TIMEOUT_ANNOTATION)?;
-    let wait = wait_seconds.unwrap_or_default();
-    let timeout = timeout.unwrap_or(wait + PROBE_TIMEOUT_SECONDS).max(1);
-    let delay = number("sidecar-initial-probe-check-delay-seconds")?.unwrap_or_default();
-    let threshold = number(PROBE_THRESHOLD_ANNOTATION)?;
-    let threshold = threshold.unwrap_or(sidecar.startup_failure_seconds.div_ceil(period.max(wait)));
-    let probe = |period: u32, threshold: u32| {
-        let mut probe = json!({
-            "periodSeconds": period, "timeoutSeconds": timeout, "failureThreshold": threshold,
-        });
-        if has_http_probes {
-            probe["httpGet"] = ready_action();
-        } else {
-            probe["exec"] = json!({"command": [SIDECAR_PROGRAM, "probe"]});
-        }
-        probe
-    };
-    let mut probes = Vec::new();
-    if threshold > 0 {
-        let mut startup = probe(period, threshold);
-        if delay > 0 {
-            startup["initialDelaySeconds"] = delay.into();
-        }
-        probes.push(("startupProbe", startup));
-    }
-    if has_http_probes {
-        probes.push(("readinessProbe", probe(PROBE_PERIOD_SECONDS, 3)));
-    }
-    let liveness = sidecar.liveness_failure_seconds;
-    if liveness > 0 {
-        let period = liveness.min(PROBE_PERIOD_SECONDS);
-        probes.push(("livenessProbe", probe(period, liveness.div_ceil(period))));
-    }
-    Ok(probes)
 }
 
 /// Returns a security context that meets the "restricted" Pod Security Standard.
