@@ -73,6 +73,9 @@
     </tbody>
   </table>
 </div>
+{#if shown.some((row) => row.Protocol === 'tcp' && !row.IsPlaintext)}
+  <p class="quiet small">TCP rows count only connections, and show no HTTP errors. To count requests, set the service's protocol.</p>
+{/if}
 {#if rows.length > MAX_ROWS}
   <p class="quiet small">{count(rows.length - MAX_ROWS)} more rows are not shown. To list all, run <code>lictor top -once {word(service)}</code>.</p>
 {/if}

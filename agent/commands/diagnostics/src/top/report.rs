@@ -9,8 +9,8 @@ use lictor_api::{
     namespace,
     types::proxy_problem::{ProblemVerdict, ProxyProblem, ProxyProblemCode},
     types::traffic::{
-        CountedBy, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary, UNKNOWN_CALLER,
-        is_unidentified_caller,
+        CountedBy, OVERFLOW_NAME, TrafficProtocol, TrafficRow, TrafficStatus, TrafficSummary,
+        UNKNOWN_CALLER, is_unidentified_caller,
     },
 };
 use lictor_config::files::nearest;
@@ -27,6 +27,8 @@ use crate::{
 const MAX_SUGGESTIONS: usize = 5;
 const MAX_PROBLEMS_PER_ROW: usize = 5;
 const MAX_UNANSWERED_PAIRS: usize = 10;
+const CONNECTIONS_NOTE: &str = "Rows with a number in OPEN count only connections, and show no HTTP \
+                                errors. To count requests, set the service's protocol.";
 
 /// The service and the datacenter that the user has selected.
 #[derive(Debug, Clone, Copy, Default)]
@@ -201,6 +203,9 @@ fn coverage_notes(summary: &TrafficSummary, is_partial: bool) -> Vec<String> {
         let note = "NAME.NAMESPACE.svc: outside the mesh. Calls use no mTLS and no intentions.";
         notes.push(note.to_owned());
     }
+    if summary.rows.iter().any(|row| row.protocol == TrafficProtocol::Tcp && !row.is_plaintext) {
+        notes.push(CONNECTIONS_NOTE.to_owned());
+    }
     notes.extend(describe_silent_proxies(&summary.coverage));
     if is_partial {
         notes.push(
@@ -287,7 +292,10 @@ mod tests {
         let summary = serde_json::from_value(summary).unwrap();
         let report = Report::new(summary, Scope::default(), Period::Total, false);
         assert_eq!(Vec::from_iter(report.json_rows().iter().map(|it| it.problems.len())), [1, 0]);
-        assert!(report.notes.is_empty() && report.render().contains("Problem: a proxy of api"));
+        assert!(
+            report.notes == [CONNECTIONS_NOTE]
+                && report.render().contains("Problem: a proxy of api")
+        );
         let lines = lines(&report);
         assert!(lines[3].ends_with("unknown -") && lines[4].ends_with("idle -"), "{lines:?}");
     }
@@ -319,6 +327,7 @@ mod tests {
             r"a\u{1b}[2J api - unknown* 9 0 <0.1/s 0% - - 0 idle -",
             "",
             "unknown*: counted by the destination. Each retry counts as a request.",
+            CONNECTIONS_NOTE,
         ];
         assert_eq!(lines[2..], expected);
     }
