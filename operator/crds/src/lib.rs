@@ -15,6 +15,7 @@ mod convert;
 pub mod exported_services;
 pub mod ingress_gateway;
 pub mod jwt_provider;
+pub mod merge;
 pub mod mesh;
 pub mod peering;
 pub mod proxy_defaults;

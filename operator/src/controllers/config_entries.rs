@@ -23,6 +23,7 @@ mod writes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     sync::{Arc, atomic::Ordering},
 };
 
@@ -251,6 +252,9 @@ impl<S: Servers> Controller<S> {
         let rebuild = &self.context.rebuild;
         let denies = EmergencyDenies::new(&stored, rebuild.has_lost_state() && !rebuild.is_done());
         let mut substitutes = denies.keep_in(&mut plan);
+        substitutes.extend(plan.reductions.drain(..).map(Substitutes::only));
+        let (followers, conflicts) =
+            (mem::take(&mut plan.followers), mem::take(&mut plan.conflicts));
         let mut is_in_sync = plan.removals.is_empty() && plan.writes.is_empty();
         let mut writes = WriteResult::Applied;
         substitutes.extend(refuse_intentions_without_provider(
@@ -278,11 +282,13 @@ impl<S: Servers> Controller<S> {
             outcomes.extend(Box::pin(self.apply_exports(exports, &mut writes)).await);
             is_in_sync &= writes == WriteResult::Applied;
         }
+        outcomes.extend(outcomes_of_followers(followers, &outcomes));
         self.complete_pass(&outcomes, writes);
         is_in_sync &= outcomes.iter().all(|(_, outcome)| outcome.is_ok());
         let objects = Vec::from_iter(outcomes.iter().map(|(object, _)| &**object));
         let unenforced = self.unenforced_intentions();
-        let effects = Effects::find(&self.context, &objects, denies, unenforced, &owners).await;
+        let effects =
+            Effects::find(&self.context, &objects, denies, conflicts, unenforced, &owners).await;
         is_in_sync &= self.update_statuses(outcomes, Some(&effects)).await;
         self.remove_legacy_finalizers().await && is_in_sync
     }
@@ -353,6 +359,11 @@ impl<S: Servers> Controller<S> {
                         .text
                         .push_str("; sources that need a JWT are denied until this is fixed");
                 }
+            } else if let Some(others) = Substitutes::for_rejected_merge(&entry, stored)
+                && is_invalid
+                && object.is_some()
+            {
+                *worst = self.store_substitutes(others, stored).await.max(*worst);
             }
             // Do not report a check-and-set conflict in the status, because the next reconciliation
             // rereads the entry and retries.
@@ -470,6 +481,19 @@ impl<S: Servers> Controller<S> {
         }
         is_complete
     }
+}
+
+/// Gives each follower the outcome of the object that writes their shared entry.
+fn outcomes_of_followers(
+    followers: Vec<(Arc<Object>, Arc<Object>)>,
+    outcomes: &[SyncOutcome],
+) -> Vec<SyncOutcome> {
+    let by_object = outcomes.iter().map(|(object, outcome)| (Arc::as_ptr(object), outcome));
+    let by_object = BTreeMap::from_iter(by_object);
+    let follow = |(follower, writer): (Arc<Object>, Arc<Object>)| {
+        Some((follower, (*by_object.get(&Arc::as_ptr(&writer))?).clone()))
+    };
+    followers.into_iter().filter_map(follow).collect()
 }
 
 /// Returns whether a custom resource is less than [`OWNER_GRACE_SECONDS`] old.

@@ -46,7 +46,7 @@ pub enum Conflict {
          write -release"
     )]
     OtherDatacenter { name: String, datacenter: String },
-    /// Another object already manages the entry.
+    /// Another object already manages the entry. Only intentions can share one.
     #[error("config entry {name:?} is already managed by object {owner}")]
     Duplicate {
         name: String,

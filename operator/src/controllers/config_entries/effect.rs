@@ -8,7 +8,7 @@ use lictor_api::{
     namespace::Pattern,
     types::config_entry::{SERVICE_INTENTIONS, list, text},
 };
-use lictor_crds::schema::Condition;
+use lictor_crds::{merge::Conflicts, schema::Condition};
 use lictor_operator_base::claims::Owners;
 
 use super::{emergency::EmergencyDenies, entry, objects::Object};
@@ -25,6 +25,7 @@ const MAX_NAMED_SOURCES: usize = 10;
 /// What one reconciliation knows about the effect of intentions.
 pub(super) struct Effects<'a> {
     pub(super) denies: EmergencyDenies<'a>,
+    conflicts: Conflicts,
     /// The objects that pods do not enforce, by UID.
     unenforced: BTreeMap<String, Notice>,
     /// Whether the pods without a sidecar are known. They are not right after an election.
@@ -39,6 +40,7 @@ impl<'a> Effects<'a> {
         context: &Context<S>,
         objects: &[&Object],
         denies: EmergencyDenies<'a>,
+        conflicts: Conflicts,
         unenforced: Vec<Notice>,
         owners: &'a Owners,
     ) -> Self {
@@ -52,14 +54,15 @@ impl<'a> Effects<'a> {
         };
         let by_uid = |notice: Notice| (notice.about.uid.clone().unwrap_or_default(), notice);
         let unenforced = unenforced.into_iter().map(by_uid).collect();
-        Self { denies, unenforced, knows_all_pods, owners, machine_services }
+        Self { denies, conflicts, unenforced, knows_all_pods, owners, machine_services }
     }
 
     /// Makes the condition `Effective` of a synced object false if it is not enforced. `before` are
     /// the object's current conditions.
     pub(super) fn mark(&self, conditions: &mut [Condition], object: &Object, before: &[Condition]) {
         let [_, effective] = conditions else { return };
-        let problem = self.emergency_problem(object).or_else(|| {
+        let overruled = self.emergency_problem(object).or_else(|| self.conflict(object));
+        let problem = overruled.or_else(|| {
             let found = || self.pod_problem(object, before).or_else(|| self.source_problem(object));
             (effective.status == "True").then(found).flatten()
         });
@@ -79,6 +82,11 @@ impl<'a> Effects<'a> {
             entry::name(object)
         );
         Some(("EmergencyDeny", message))
+    }
+
+    fn conflict(&self, object: &Object) -> Option<(&'static str, String)> {
+        let message = self.conflicts.get(&object.resource())?;
+        (object.kind.entry == SERVICE_INTENTIONS).then(|| ("Conflict", message.clone()))
     }
 
     fn pod_problem(&self, object: &Object, before: &[Condition]) -> Option<(&'static str, String)> {

@@ -5,13 +5,18 @@
 //! write the entry. Another cluster may be using this cluster's former name. An entry that carries
 //! the former name therefore counts as this cluster's only while its resource exists here.
 
+mod shared;
+
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map},
     sync::Arc,
 };
 
+use lictor_api::types::config_entry::ConfigEntry;
+use lictor_crds::merge::{Conflicts, Part};
 use lictor_operator_base::{claims::Owners, config::Config};
 
+use self::shared::Destination;
 use super::{
     conflict::{Conflict, may_write},
     entry::{self, normal, owner},
@@ -31,6 +36,12 @@ pub struct Plan {
     pub synced: Vec<Arc<Object>>,
     /// Objects that may not write their entry.
     pub refused: Vec<(Arc<Object>, Conflict)>,
+    /// Objects whose sources are in another object's entry, each with that object.
+    pub followers: Vec<(Arc<Object>, Arc<Object>)>,
+    /// The disagreements between objects that share an entry.
+    pub conflicts: Conflicts,
+    /// Entries that lose the sources of deleted objects while their other objects are refused.
+    pub reductions: Vec<ConfigEntry>,
     /// Whether one of this cluster's entries still has the former cluster name.
     pub has_former: bool,
 }
@@ -42,7 +53,21 @@ impl Plan {
         self.writes.append(&mut other.writes);
         self.synced.append(&mut other.synced);
         self.refused.append(&mut other.refused);
+        self.followers.append(&mut other.followers);
+        self.conflicts.append(&mut other.conflicts);
+        self.reductions.append(&mut other.reductions);
         self.has_former |= other.has_former;
+    }
+
+    fn write_if_changed(&mut self, object: &Arc<Object>, mut entry: Entry, stored: Option<&Entry>) {
+        if stored.is_some_and(|stored| normal(stored) == normal(&entry)) {
+            return self.synced.push(Arc::clone(object));
+        }
+        // Use check-and-set so that concurrent changes are not overwritten.
+        if let (Entry::Config(entry), Some(Entry::Config(stored))) = (&mut entry, stored) {
+            entry.set_indexes(stored.create_index(), stored.modify_index());
+        }
+        self.writes.push((Arc::clone(object), entry));
     }
 }
 
@@ -64,6 +89,8 @@ pub fn plan(
     let current = objects.iter().filter(|(_, object)| !object.is_terminating());
     let resolved: Vec<_> = current.map(|(resource, it)| (resource, it.resolve(owners))).collect();
     let mut wanted = BTreeMap::<String, (&Arc<Object>, Entry)>::new();
+    let mut destinations = BTreeMap::<String, Destination<'_>>::new();
+    let stored_intentions = |name: &str| found.get(name).and_then(|found| found.intentions());
     for (resource, object) in &resolved {
         let name = entry::name(object);
         let known = found.get(&name).map(|found| owner(found, config));
@@ -72,6 +99,10 @@ pub fn plan(
             .and_then(|()| entry::entry(object, config));
         let refused = match (checked, wanted.entry(name.clone())) {
             (Err(conflict), _) => Some((object, conflict)),
+            (Ok(Entry::Config(ConfigEntry::ServiceIntentions(entry))), _) => {
+                destinations.entry(name.clone()).or_default().valid.push((object, entry));
+                None
+            }
             (Ok(entry), btree_map::Entry::Vacant(place)) => {
                 place.insert((object, entry));
                 None
@@ -87,11 +118,21 @@ pub fn plan(
             }
         };
         if let Some((object, conflict)) = refused {
-            if is_own && !conflict.revokes(object.kind) {
+            let is_managed = known.as_ref().is_some_and(|known| known.object().is_some());
+            let part = stored_intentions(&name).map(|stored| Part::stored(stored, resource));
+            let part = part.filter(|part| is_managed && !part.sources.is_empty());
+            if (is_own || part.is_some()) && !conflict.revokes(object.kind) {
+                if let Some(part) = part {
+                    destinations.entry(name.clone()).or_default().refused.push(part);
+                }
                 kept.insert(name);
             }
             plan.refused.push((Arc::clone(object), conflict));
         }
+    }
+    for (name, destination) in destinations {
+        let merged = destination.merge(stored_intentions(&name), config, &mut plan);
+        wanted.extend(merged.map(|merged| (name, merged)));
     }
     for (name, found) in &found {
         let maker = owner(found, config);
@@ -102,17 +143,8 @@ pub fn plan(
             plan.removals.push((*found).clone());
         }
     }
-    for (name, (object, mut entry)) in wanted {
-        let known = found.get(&name);
-        if known.is_some_and(|known| normal(known) == normal(&entry)) {
-            plan.synced.push(Arc::clone(object));
-            continue;
-        }
-        // Use check-and-set so that concurrent changes are not overwritten.
-        if let (Entry::Config(entry), Some(Entry::Config(known))) = (&mut entry, known) {
-            entry.set_indexes(known.create_index(), known.modify_index());
-        }
-        plan.writes.push((Arc::clone(object), entry));
+    for (name, (object, entry)) in wanted {
+        plan.write_if_changed(object, entry, found.get(&name).copied());
     }
     plan
 }

@@ -3,7 +3,8 @@
 //! Without a substitute, the previous entry or the default intention policy would stay in effect.
 //! That could allow requests without a JWT or mTLS, or keep redirecting a service's traffic.
 //!
-//! INVARIANT: a substitute for intentions allows no request that the custom resource denies.
+//! INVARIANT: a substitute for intentions allows no request that the custom resource denies, except
+//! by permissions that the servers already store.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,6 +19,7 @@ use lictor_api::{
         SERVICE_INTENTIONS, ServiceIntentions,
     },
 };
+use lictor_crds::merge;
 use lictor_operator_base::config::Config;
 
 use super::{
@@ -42,6 +44,21 @@ impl Substitutes {
         let intentions = entry.intentions()?;
         find_missing_provider(intentions, &BTreeSet::new())?;
         Some(Self::for_intentions(intentions, &BTreeSet::new()))
+    }
+
+    /// Returns the substitute for rejected intentions of several resources. It changes no
+    /// permissions, so that one resource's invalid rule does not hold up the others' plain sources.
+    pub(super) fn for_rejected_merge(entry: &Entry, stored: &StoredEntries) -> Option<Self> {
+        let mut merged = entry.intentions().filter(|entry| merge::is_merged(entry))?.clone();
+        let known = find_stored(stored, SERVICE_INTENTIONS, &entry::key(entry));
+        let known = known.and_then(Entry::intentions).map_or(&[][..], |known| &known.sources);
+        for source in merged.sources.iter_mut().filter(|source| !source.permissions.is_empty()) {
+            let previous = known.iter().find(|known| known.name == source.name);
+            source.permissions =
+                previous.map(|known| known.permissions.clone()).unwrap_or_default();
+            source.action = source.permissions.is_empty().then_some(IntentionAction::Deny);
+        }
+        Some(Self::only(ConfigEntry::ServiceIntentions(merged)))
     }
 
     /// Returns the substitute for an entry whose deletion the servers rejected. Any namespace can

@@ -8,6 +8,7 @@ mod gateways;
 mod jwt;
 mod namespaces;
 mod rebuild;
+mod shared;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use lictor_api::upstream;

@@ -62,7 +62,7 @@ impl<'a> ResourceWriter<'a> {
         let destination = text(entry, "Name").to_ascii_lowercase();
         let (metadata, note) = self.metadata(&destination);
         let scope = Scope::new(self.owners, text(&metadata, "namespace"));
-        let spec = scope.spec(&destination, entry)?;
+        let spec = scope.spec(&destination, &without_other_resources(entry))?;
         let resource =
             json!({"apiVersion": API_VERSION, "kind": KIND, "metadata": metadata, "spec": spec});
         Ok((resource, note))
@@ -112,6 +112,20 @@ impl<'a> ResourceWriter<'a> {
         }
         name
     }
+}
+
+/// Omits the sources that only other resources have added to a shared entry. A copy would keep such
+/// a source in force after its own resource is deleted.
+fn without_other_resources(entry: &Value) -> Value {
+    let main = text(&entry["Meta"], META_K8S_RESOURCE);
+    let mut own = entry.clone();
+    if let Some(Value::Array(sources)) = own.get_mut("Sources") {
+        sources.retain(|source| {
+            let listed = text(&source["LegacyMeta"], META_K8S_RESOURCE);
+            listed.is_empty() || listed.split(',').any(|resource| resource == main)
+        });
+    }
+    own
 }
 
 /// Converts a resource in the form that [`ResourceWriter`] produces.

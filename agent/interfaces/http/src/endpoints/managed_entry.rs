@@ -3,6 +3,7 @@
 //! This is no access control. It keeps a client from making a change that the operator would undo.
 
 use lictor_api::{
+    contract::META_K8S_RESOURCE,
     list::join_first,
     names::ANY,
     namespace::{self, DEFAULT},
@@ -75,7 +76,7 @@ pub(super) async fn respect_owner(
     let own_datacenter = cx.agent.forwarder.datacenter();
     let is_of_secondary = managed.entry.operator().is_some_and(|(name, _)| name != own_datacenter);
     match command {
-        Command::Intention(command) => managed.change_intention(*command),
+        Command::Intention(command) => managed.of_source(&command).change_intention(*command),
         _ if is_of_secondary && request.peer.is_forwarded() && request.has("cas") => {
             unchanged(command)
         }
@@ -110,6 +111,17 @@ struct Managed<'a> {
 impl<'a> Managed<'a> {
     fn of(entry: &'a ConfigEntry, state: &'a State) -> Option<Self> {
         Some(Self { entry, resource: entry.managing_resource()?, state })
+    }
+
+    /// Selects the resource that has written the source of `command`, if several share the entry.
+    fn of_source(self, command: &IntentionCommand) -> Self {
+        let source = self.source(match command {
+            IntentionCommand::Upsert { source, .. } => &source.name,
+            IntentionCommand::Delete { source, .. } => source,
+        });
+        let listed = source.and_then(|source| source.legacy_meta.get(META_K8S_RESOURCE));
+        let first = listed.and_then(|listed| listed.split(',').next());
+        Self { resource: first.unwrap_or(self.resource), ..self }
     }
 
     fn refusal(&self, advice: &str) -> HttpError {

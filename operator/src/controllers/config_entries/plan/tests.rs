@@ -160,15 +160,13 @@ fn deletes_entry_when_service_owner_changes() {
 
 #[test]
 fn current_owner_keeps_contested_entry() {
-    let owners = [("payments", "bank"), ("ledger", "bank")];
-    let mut fixture = Fixture::new(&owners, &[intentions("bank/second", "payments")]);
+    let mut fixture = Fixture::new(&[("web", "shop")], &[service_defaults("shop/web")]);
     fixture.apply_plan();
-    fixture.add(&intentions("bank/first", "payments"));
+    fixture.add(&service_defaults("lictor/web"));
     let refused = vec!["DuplicateDestination"];
-    assert_eq!(fixture.apply_plan(), (entries(&[("payments", "bank/second")]), refused));
-    fixture.add(&intentions("bank/second", "ledger"));
-    let both = entries(&[("ledger", "bank/second"), ("payments", "bank/first")]);
-    assert_eq!(fixture.apply_plan(), (both, vec![]));
+    assert_eq!(fixture.apply_plan(), (entries(&[("web", "shop/web")]), refused));
+    fixture.objects.remove("shop/web");
+    assert_eq!(fixture.apply_plan(), (entries(&[("web", "lictor/web")]), vec![]));
 }
 
 #[test]

@@ -11,7 +11,7 @@ fn web_allows(source: &str) -> Arc<Object> {
 
 impl Fixture {
     /// Reconciles, and returns the reason of the condition `Effective`.
-    async fn effective_reason(&mut self, object: &Object) -> String {
+    pub(super) async fn effective_reason(&mut self, object: &Object) -> String {
         self.controller.reconcile().await;
         self.controller.current_conditions(object)[1].reason.clone()
     }
@@ -25,7 +25,7 @@ impl Fixture {
         self.controller.context.servers.put_entry(&entry).await.unwrap();
     }
 
-    fn sources(&self) -> Vec<String> {
+    pub(super) fn sources(&self) -> Vec<String> {
         let entry = self.stored_entry(SERVICE_INTENTIONS, "web");
         let sources = entry["Sources"].as_array().unwrap().iter();
         let mut sources = Vec::from_iter(

@@ -62,6 +62,18 @@ fn metadata_follows_the_owner_of_the_name_and_of_the_entry() {
 }
 
 #[test]
+fn sources_of_other_resources_are_not_copied() {
+    let mut entry = entry("cart", &["own", "shared", "other"]);
+    entry["Meta"] = json!({META_K8S_RESOURCE: "shop/a"});
+    entry["Sources"][1]["LegacyMeta"] = json!({META_K8S_RESOURCE: "shop/b,shop/a"});
+    entry["Sources"][2]["LegacyMeta"] = json!({META_K8S_RESOURCE: "shop/b"});
+    let stored = StoredEntries::from([("cart".to_owned(), Some("shop/a".to_owned()))]);
+    let (resource, _) = ResourceWriter::new(&owners(), &stored, "mesh").write(&entry).unwrap();
+    let names = list(&resource["spec"], "sources").iter().map(|source| text(source, "name"));
+    assert_eq!(Vec::from_iter(names), ["own", "shared"]);
+}
+
+#[test]
 fn permissions_and_jwt_use_the_keys_of_the_crd() {
     let claims = json!([{"Path": ["role"], "Value": "admin"}]);
     let http =

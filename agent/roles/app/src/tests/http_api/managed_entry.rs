@@ -61,6 +61,17 @@ async fn refusal_names_the_resource_and_the_change() {
 }
 
 #[tokio::test]
+async fn refusal_names_the_resource_of_the_source() {
+    let agent = start().await;
+    let mut entry: Value = serde_json::from_str(&managed_entry()).unwrap();
+    entry["Sources"][0]["LegacyMeta"] = json!({"k8s-resource": "shop/from-web,shop/other"});
+    agent.check("PUT /v1/config?kubernetes-owner=keep", &entry.to_string(), 200, &[], "true").await;
+    let refusal = agent.send(&format!("DELETE {WEB_TO_API}"), "").await;
+    assert!(refusal.text().contains("edit service-intentions from-web."), "{}", refusal.text());
+    agent.stop().await;
+}
+
+#[tokio::test]
 async fn deny_is_marked_and_stays_a_deny_until_the_operator_replaces_it() {
     let agent = start().await;
     let check = "GET /v1/connect/intentions/check?source=web&destination=api";
