@@ -167,6 +167,22 @@ fn warns_about_settings_of_a_workload_that_have_no_effect() {
 }
 
 #[test]
+fn warns_about_a_misplaced_or_misspelled_request_for_a_sidecar() {
+    for (field, key, expected) in [
+        ("labels", "lictor.dev/connect-inject", "not a label"),
+        ("annotations", "lictor.dev/conect-inject", "conect-inject"),
+    ] {
+        let mut review = request(json!({}));
+        let mut template = review["request"]["object"].take();
+        template["metadata"][field] = json!({key: "true"});
+        review["request"]["object"] = json!({"metadata": {}, "spec": {"template": template}});
+        let request = decode_request(review.to_string().as_bytes()).unwrap();
+        let warnings = webhook_with_labels(&json!({})).admit_resource(&request).warnings;
+        assert!(warnings.unwrap_or_default().concat().contains(expected), "{key}");
+    }
+}
+
+#[test]
 fn pod_without_cluster_dns_gets_server_ip() {
     let service = json!({
         "metadata": {"name": "lictor-server", "namespace": "lictor"},
