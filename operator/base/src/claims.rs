@@ -13,8 +13,7 @@
 //! 3. With qualified names, the ServiceAccount, if a Service or the pod's workload has its name.
 //! 4. The Service that selects the pod.
 //! 5. The ServiceAccount, unless it is `default`.
-//! 6. The `app.kubernetes.io/name` label, the controlling workload or the pod name. The pod does
-//!    not qualify for such a name. The name only tells the user which Service or account to create.
+//! 6. The namespace's [`fallback_name`], which no other namespace can have.
 //!
 //! # Ownership
 //!
@@ -107,6 +106,12 @@ pub enum ClaimError {
          that does not end in \".{owner}\""
     )]
     ForeignSuffix { service: String, owner: String },
+    /// The name is the [`fallback_name`] of another namespace.
+    #[error(
+        "service name {0:?} is reserved for the pods of that namespace that have no other name: \
+         give this workload another name"
+    )]
+    ForeignFallback(String),
     /// Another namespace, or a host outside Kubernetes, owns the service name.
     #[error(transparent)]
     NotOwned(#[from] claim::ClaimError),
@@ -126,6 +131,24 @@ const HEADLESS_CLUSTER_IP: &str = "None";
 /// Services per namespace. A namespace still owns a name after the Service or pod with that name is
 /// deleted, so the names would otherwise accumulate without limit.
 const MAX_NAMES: usize = 5_000;
+
+/// The start of each [`fallback_name`].
+const FALLBACK_PREFIX: &str = "default.";
+
+/// Returns the name of the pods in `namespace` that have neither a Service nor their own
+/// ServiceAccount. It has the namespace as a suffix even if the other names are plain.
+pub fn fallback_name(namespace: &str) -> String {
+    format!("{FALLBACK_PREFIX}{namespace}")
+}
+
+/// Returns whether `service` is the [`fallback_name`] of the pod's namespace, and the pod may use it.
+pub fn is_fallback_of(pod: &Pod, service: &str) -> bool {
+    let suffix = service.strip_prefix(FALLBACK_PREFIX);
+    suffix.is_some_and(|suffix| Some(suffix) == pod.metadata.namespace.as_deref())
+        && !pod::has_own_account(pod)
+        && !pod::is_gateway(pod)
+        && annotated_service_name(pod).is_none()
+}
 
 /// Looks up the owner of a service name, ignoring case.
 pub fn owner<'a>(owners: &'a Owners, service: &str) -> Option<&'a str> {
@@ -365,8 +388,7 @@ fn name(pod: &Pod, selecting: &[&Service], naming: Naming) -> Name {
     if pod::has_own_account(pod) {
         return named(pod::service_account(pod), Vec::new());
     }
-    let pod_name = pod.name_any();
-    named(names.first().copied().unwrap_or(&pod_name), Vec::new())
+    Name { service: fallback_name(&namespace), kubernetes_service: None, ambiguous: Vec::new() }
 }
 
 /// Ranks the Services that select a pod, and returns those that tie for first place. The pod takes
@@ -412,6 +434,10 @@ pub fn check_available(service: &str, namespace: &str, owners: &Owners) -> Resul
         let (service, owner) = (service.to_owned(), owner.to_owned());
         return Err(ClaimError::ForeignSuffix { service, owner });
     }
+    let reserved_for = folded.strip_prefix(FALLBACK_PREFIX).filter(|rest| !rest.contains('.'));
+    if claimed.is_none() && reserved_for.is_some_and(|reserved_for| reserved_for != namespace) {
+        return Err(ClaimError::ForeignFallback(service.to_owned()));
+    }
     match check_owner(service, namespace, claimed) {
         Err(claim::ClaimError::Unclaimed(_)) if !is_below_name_limit(owners, namespace) => {
             Err(ClaimError::TooMany(namespace.to_owned()))
@@ -434,7 +460,9 @@ pub fn check_claim(
     let namespace = pod.namespace().unwrap_or_default();
     check_available(&service, &namespace, owners)?;
     let matches_name = |given: &str| naming.matches_catalog_name(given, &namespace, &service);
-    if selecting.iter().any(|selecting| matches_name(&selecting.name_any())) {
+    if is_fallback_of(pod, &service)
+        || selecting.iter().any(|selecting| matches_name(&selecting.name_any()))
+    {
         return Ok(());
     }
     let account = pod::service_account(pod);

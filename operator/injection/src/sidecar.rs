@@ -16,10 +16,9 @@ use lictor_api::{
         ANNOTATION_SERVICE, ANNOTATION_SERVICES, ENV_DRAIN, ENV_DRAIN_LISTENERS,
         ENV_GRACEFUL_SHUTDOWN_PATH, ENV_GRACEFUL_STARTUP_PATH, ENV_HIDE_CALLER_ADDRESS,
         ENV_HOOK_SOURCES, ENV_IGNORE_CONSUL_ANNOTATIONS, ENV_LIFECYCLE, ENV_LOG_JSON,
-        ENV_LOG_LEVEL, ENV_METRICS, ENV_METRICS_MERGE, ENV_METRICS_PATH, ENV_NODE_IP,
-        ENV_OPTIONAL_IDENTITY, ENV_POD_UID, ENV_POST_QUANTUM, ENV_PROBE_WAIT, ENV_READY,
-        ENV_SERVER_NAME, ENV_SERVERS, ENV_THREADS, LICTOR_PREFIX, PLAINTEXT_PORT, POD_FILES,
-        POD_STATE, REDIRECTED_PORT, REDIRECTING_USER,
+        ENV_LOG_LEVEL, ENV_METRICS, ENV_METRICS_MERGE, ENV_METRICS_PATH, ENV_NODE_IP, ENV_POD_UID,
+        ENV_POST_QUANTUM, ENV_PROBE_WAIT, ENV_READY, ENV_SERVER_NAME, ENV_SERVERS, ENV_THREADS,
+        LICTOR_PREFIX, PLAINTEXT_PORT, POD_FILES, POD_STATE, REDIRECTED_PORT, REDIRECTING_USER,
     },
     pod_relay::HookSource,
     proxy_config::Place,
@@ -61,8 +60,6 @@ const GRACE_PERIOD_ANNOTATION: &str = "sidecar-proxy-lifecycle-shutdown-grace-pe
 pub struct AdmissionContext<'a> {
     /// Comma-separated server addresses for the sidecar.
     pub servers: &'a str,
-    /// Whether the pod is injected by default rather than by its own annotation.
-    pub is_default: bool,
     /// The namespace's `transparent-proxy` label, if set.
     pub is_transparent: Option<bool>,
     /// The namespace's Pod Security level, if it forbids a container with `NET_ADMIN`.
@@ -115,7 +112,7 @@ pub fn sidecar(
 ) -> Result<Sidecar, InjectionError> {
     let pairs = pod.annotations();
     let boolean = |name| annotations::boolean(pairs, name);
-    let mut settings = effective_settings(pod, upstreams, &config.sidecar, context)?;
+    let mut settings = effective_settings(pod, &config.sidecar, context)?;
     let scrape = configure_metrics_merging(pod, &mut settings)?;
     let transparent = &settings.transparent_proxy;
     let overwrites = boolean("transparent-proxy-overwrite-probes")?;
@@ -140,9 +137,6 @@ pub fn sidecar(
     let (mut annotations, mut warnings) =
         prometheus::scrape_annotations(pod, &settings.metrics, merged.as_ref());
     annotations.extend(services_annotation(pairs));
-    let has_optional_identity =
-        transparent.enabled && has_optional_identity(pod, upstreams, context);
-    warnings.extend(missing_name_warning(pod, &settings, has_optional_identity));
     warnings.extend(setting_warnings(pod, upstreams, &settings));
     warnings.extend(check_hook_sources(pod, &settings, takes_probes)?);
 
@@ -153,9 +147,6 @@ pub fn sidecar(
     }));
     if has_http_probes {
         env.push(ready_variable());
-    }
-    if has_optional_identity {
-        env.push((ENV_OPTIONAL_IDENTITY, "true".to_owned()));
     }
     if transparent.enabled && !transparent.caller_address {
         env.push((ENV_HIDE_CALLER_ADDRESS, "true".to_owned()));
@@ -244,7 +235,6 @@ fn services_annotation(pairs: &Pairs) -> Option<(String, String)> {
 /// Returns the chart's settings, overridden by the namespace and the pod.
 fn effective_settings(
     pod: &Pod,
-    upstreams: &[Upstream],
     chart: &config::Sidecar,
     context: AdmissionContext<'_>,
 ) -> Result<config::Sidecar, InjectionError> {
@@ -260,26 +250,8 @@ fn effective_settings(
             return Err(InjectionError::PodSecurity(level.to_owned()));
         }
         settings.run_as_user = Some(REDIRECTING_USER);
-    } else if may_stay_unnamed(pod, upstreams, context) {
-        // Without a name, the sidecar never becomes ready. A transparent pod must still wait for
-        // it, because its connections fail until then.
-        settings.startup_failure_seconds = 0;
     }
     Ok(settings)
-}
-
-/// Returns whether the pod did not ask for the mesh, and gets a service name only if a Service
-/// selects it.
-fn may_stay_unnamed(pod: &Pod, upstreams: &[Upstream], context: AdmissionContext<'_>) -> bool {
-    context.is_default && upstreams.is_empty() && !pod::has_own_account(pod)
-}
-
-/// Returns whether a transparent pod may start without a service name, as a pod of `kubectl run`
-/// must. A pod with ports probably has a Service, and waits for it.
-fn has_optional_identity(pod: &Pod, upstreams: &[Upstream], context: AdmissionContext<'_>) -> bool {
-    may_stay_unnamed(pod, upstreams, context)
-        && pod::ports(pod).next().is_none()
-        && annotations::get(pod.annotations(), TRANSPARENT_PROXY).is_none()
 }
 
 fn relay_settings(
@@ -517,23 +489,6 @@ pub(super) fn security_context(user: Option<u32>, spec: Option<&PodSpec>) -> Val
         context["runAsGroup"] = user.into();
     }
     context
-}
-
-/// Returns a warning if the pod probably gets no service name. A pod with ports is assumed to have a
-/// Service.
-fn missing_name_warning(
-    pod: &Pod,
-    sidecar: &config::Sidecar,
-    has_optional_identity: bool,
-) -> Option<String> {
-    let is_nameless = !pod::has_own_account(pod) && pod::ports(pod).next().is_none();
-    let effect = if has_optional_identity { "cannot call mesh services" } else { "will not start" };
-    (is_nameless && sidecar.startup_failure_seconds > 0).then(|| {
-        format!(
-            "the pod {effect} until it has a service name: give it a ServiceAccount of its own, or \
-             select it with a Service"
-        )
-    })
 }
 
 /// Returns warnings about settings that will not have the intended effect.

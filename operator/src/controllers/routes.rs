@@ -5,6 +5,7 @@
 //! compact  reduces Kubernetes objects to the fields of a route
 //! view     caches those objects and the mesh pods, and tracks which Services changed
 //! join     builds the route of one Service
+//! holds    delays a route until its new pods have their name
 //! changes  compares routes and groups the differences into requests
 //! writer   sends the requests
 //! bypass   tracks the pods that ignore the HTTPRoutes of Services
@@ -21,6 +22,7 @@ mod changes;
 mod compact;
 #[cfg(test)]
 mod fixtures;
+mod holds;
 mod join;
 pub(crate) mod mesh_pod;
 mod sidecar_pods;
@@ -195,6 +197,8 @@ async fn run_route_controller(
                 pass.complete();
                 backoff.reset_delay();
                 (last_error, is_supported) = (LastError::default(), true);
+                let (reload, release) =
+                    (writer.next_reload_time(), handle.lock_inputs().holds.next_release());
                 tokio::select! {
                     // The first change after an idle period is sent at once. Later changes are
                     // batched.
@@ -202,7 +206,7 @@ async fn run_route_controller(
                         sleep_until(started + DEBOUNCE_INTERVAL).await;
                     }
                     () = pass.next_turn() => {}
-                    () = sleep_until(writer.next_reload_time()) => {}
+                    () = sleep_until(release.map_or(reload, |release| release.min(reload))) => {}
                 }
             }
             Err(error) if error.is_unsupported() => {

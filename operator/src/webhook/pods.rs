@@ -68,7 +68,6 @@ impl Injector<'_> {
         }
         let context = AdmissionContext {
             servers: &self.server_addresses(pod),
-            is_default,
             is_transparent: labels.is_transparent()?,
             restrictive_pod_security: labels.restrictive_pod_security(),
             constraints: &self.constraints,

@@ -1,6 +1,7 @@
 //! Follows the install guide, and checks that its default values protect the example.
 
 pub(crate) mod admission;
+pub(crate) mod any_pod;
 pub(crate) mod statuses;
 
 use crate::{

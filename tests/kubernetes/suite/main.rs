@@ -349,6 +349,8 @@ const PHASES_WITH_OWN_RELEASE: &[Phase] = &[&[sequence![
     defaults::example_is_closed => "the example works, resolves, and refuses pods without a sidecar",
     defaults::statuses::effective_means_enforced => "a status says why intentions are not enforced",
     defaults::statuses::emergency_deny_stays => "a deny from the CLI outlasts edits of the resource",
+    defaults::any_pod::default_account_calls_by_its_own_intention =>
+        "a pod without a name starts, and a second resource allows it",
     defaults::admission::standard_roles_cover_the_resources => "view, edit and admin cover intentions",
     defaults::admission::disruptions_are_announced => "a drain and an uninstall cause warnings",
     defaults::admission::rejections_are_announced => "kubectl apply names what will reject a pod",
@@ -356,6 +358,8 @@ const PHASES_WITH_OWN_RELEASE: &[Phase] = &[&[sequence![
     defaults::delete_example => "the example's namespace is deleted",
     adoption::page_fails_no_call => "a namespace joins the mesh under load without a failed call",
     adoption::refused_callers_have_names => "logs, top and suggest name the refused callers",
+    adoption::release::default_account_keeps_the_intentions =>
+        "a blue-green switch between pods without a name fails no call, and admits no denied one",
     adoption::leaving_fails_no_call => "a namespace leaves the mesh under load without a failed call",
     defaults::rollback_from_strict_keeps_the_server => "a rollback from the strict profile works",
     rebuild::adopt_with_qualified_names => "a namespace with qualified names joins the mesh",

@@ -44,22 +44,13 @@ fn derives_service_name_from_first_available_source() {
         extra["spec"] = json!({"serviceAccountName": "default"});
         pod(extra)
     };
-    check(&pod(json!({"metadata": {"labels": {"app.kubernetes.io/name": "label"}}})), &[], "label");
-    let owner = json!({"apiVersion": "apps/v1", "uid": "u", "controller": true});
-    let owned = |kind: &str, name: &str| {
-        let mut owner = owner.clone();
-        json_patch::merge(&mut owner, &json!({"kind": kind, "name": name}));
-        pod(json!({"metadata": {
-            "ownerReferences": [owner], "labels": {"pod-template-hash": "7d4b9"},
-        }}))
-    };
-    check(&owned("ReplicaSet", "web-deploy-7d4b9"), &[], "web-deploy");
-    check(&owned("StatefulSet", "db"), &[], "db");
-    check(&pod(json!({})), &[], "web-7d4b9-x");
-    let empty = json!({"metadata": {
-        "labels": {"app.kubernetes.io/name": ""}, "annotations": {"lictor.dev/connect-service": ""},
-    }});
-    check(&pod(empty), &[], "web-7d4b9-x");
+    check(
+        &pod(json!({"metadata": {"labels": {"app.kubernetes.io/name": "x"}}})),
+        &[],
+        "default.shop",
+    );
+    let empty = json!({"metadata": {"annotations": {"lictor.dev/connect-service": ""}}});
+    check(&pod(empty), &[], "default.shop");
 }
 
 #[test]
@@ -91,7 +82,7 @@ fn prefers_service_account_name_without_service() {
     check("Job", "backup-29934126", "backup", "backup");
     check("Job", "shop-migrate", "shop", "shop");
     check("StatefulSet", "db", "db", "db");
-    check("StatefulSet", "db", "default", "suite");
+    check("StatefulSet", "db", "default", "default.shop");
 }
 
 #[test]
@@ -189,11 +180,18 @@ fn rejects_service_name_owned_outside_kubernetes() {
 }
 
 #[test]
+fn only_its_own_namespace_gets_a_fallback_name() {
+    let unnamed = pod(json!({"spec": {"serviceAccountName": "default"}}));
+    assert_eq!(check_pod_claim(&unnamed, &[], &Owners::new()), Ok(()));
+    let impostor = pod_with_account("default.bank");
+    let refusal = Err(ClaimError::ForeignFallback("default.bank".to_owned()));
+    assert_eq!(check_pod_claim(&impostor, &[], &Owners::new()), refusal);
+    let stored = Owners::from([("default.bank".to_owned(), "shop".to_owned())]);
+    assert_eq!(check_pod_claim(&impostor, &[], &stored), Ok(()), "an existing claim stays");
+}
+
+#[test]
 fn default_service_account_grants_no_service_name() {
-    assert_eq!(
-        check_pod_claim(&pod_with_account("default"), &[], &Owners::new()),
-        Err(ClaimError::DefaultAccount)
-    );
     let named = pod(json!({
         "metadata": {"annotations": {"lictor.dev/connect-service": "default"}},
         "spec": {"serviceAccountName": null},

@@ -153,29 +153,13 @@ fn has_only_startup_probe_by_default() {
 }
 
 #[test]
-fn pod_injected_by_default_without_name_skips_startup_probe() {
-    let waits = |account: &str, upstreams: &str, is_default: bool| {
-        let pod = pod(&[], &json!({"serviceAccountName": account}));
-        let upstreams = lictor_api::upstream::parse(upstreams).unwrap();
-        let context = AdmissionContext { is_default, ..AdmissionContext::default() };
-        let sidecar = sidecar(&pod, &upstreams, &Config::for_tests(), context).unwrap();
-        sidecar.container["startupProbe"].is_object()
-    };
-    assert!(!waits("default", "", true));
-    assert!(waits("default", "", false) && waits("web", "", true));
-    assert!(waits("default", "db:1", true));
-    // A transparent proxy pod can reach nothing without its sidecar.
-    let context = AdmissionContext {
-        is_default: true,
-        is_transparent: Some(true),
-        ..AdmissionContext::default()
-    };
-    let transparent = sidecar(&pod(&[], &Value::Null), &[], &Config::for_tests(), context).unwrap();
-    assert!(transparent.container["startupProbe"].is_object());
-    assert_eq!(env_value(&transparent, ENV_OPTIONAL_IDENTITY), None, "it waits for its Service");
-    let without_ports = pod(&[], &json!({"containers": [{"name": "app"}]}));
-    let unnamed = sidecar(&without_ports, &[], &Config::for_tests(), context).unwrap();
-    assert_eq!(env_value(&unnamed, ENV_OPTIONAL_IDENTITY).as_deref(), Some("true"));
+fn pod_with_the_default_account_waits_for_its_sidecar_without_a_warning() {
+    let pod = pod(&[], &json!({"containers": [{"name": "app"}]}));
+    for is_transparent in [Some(true), Some(false)] {
+        let context = AdmissionContext { is_transparent, ..AdmissionContext::default() };
+        let sidecar = sidecar(&pod, &[], &Config::for_tests(), context).unwrap();
+        assert!(sidecar.container["startupProbe"].is_object() && sidecar.warnings.is_empty());
+    }
 }
 
 #[test]
@@ -213,11 +197,7 @@ fn pod_overrides_namespace_and_chart_for_transparent_proxy() {
         config.sidecar.transparent_proxy.enabled = chart;
         let spec = json!({"containers": [{"name": "app"}], "serviceAccountName": account});
         let pod = pod(&[("transparent-proxy", own)], &spec);
-        let context = AdmissionContext {
-            is_default: true,
-            is_transparent: namespace,
-            ..AdmissionContext::default()
-        };
+        let context = AdmissionContext { is_transparent: namespace, ..AdmissionContext::default() };
         let sidecar = sidecar(&pod, &[], &config, context).unwrap();
         let has_own_user = sidecar.container["securityContext"]["runAsUser"] == 5995;
         assert_eq!(sidecar.redirect.is_some(), has_own_user);
@@ -315,20 +295,6 @@ fn warns_about_unsupported_upstream_targets() {
         sidecar(&pod, &upstreams, &config, AdmissionContext::default()).unwrap().warnings;
     let [port] = &warnings[..] else { panic!("{warnings:?}") };
     assert!(port.starts_with("upstream web:") && port.contains("the service's default port"));
-}
-
-#[test]
-fn warns_if_pod_may_get_no_service_name() {
-    let warnings = |account: &str, ports: Value| {
-        let containers = json!([{"name": "app", "ports": ports}]);
-        let spec = json!({"serviceAccountName": account, "containers": containers});
-        let (pod, config) = (pod(&[], &spec), Config::for_tests());
-        sidecar(&pod, &[], &config, AdmissionContext::default()).unwrap().warnings
-    };
-    let [warning] = &warnings("default", json!([]))[..] else { panic!("one") };
-    assert!(warning.contains("a ServiceAccount of its own"), "{warning}");
-    assert!(warnings("backup", json!([])).is_empty());
-    assert!(warnings("default", json!([{"containerPort": 80}])).is_empty(), "it has a Service");
 }
 
 #[test]

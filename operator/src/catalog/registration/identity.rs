@@ -1,7 +1,8 @@
 //! Decides which service names a pod has, and whether it is an instance of those services.
 //!
 //! INVARIANT: no Service and no label changes the name of a running pod. A new name could escape
-//! the intentions that deny the old one.
+//! the intentions that deny the old one. The exception is the fallback name, which only stands in
+//! until the first Service selects the pod.
 //!
 //! The name is the pod's identity in certificates and intentions. Being an instance is separate:
 //! only instances appear in DNS and receive connections from explicit upstreams.
@@ -68,6 +69,7 @@ impl<'a> PodIdentity<'a> {
         let mut replacement_name = None;
         if let (Some(held_name), [name]) = (held_name, &mut names[..])
             && name.service != held_name
+            && !claims::is_fallback_of(pod, held_name)
             && claims::annotated_service_name(pod).is_none()
             // The Service may be applied just after its workload.
             && (!pod::is_pending(pod) || selecting.is_empty() && naming != Naming::Qualified)
@@ -103,10 +105,8 @@ impl<'a> PodIdentity<'a> {
         let (held, next) = (self.names.first()?, self.replacement_name.as_ref()?);
         let qualifies =
             |name| claims::check_claim(self.pod, name, &self.selecting, owners, self.naming);
-        if matches!(
-            qualifies(next),
-            Err(ClaimError::NotQualified { .. } | ClaimError::DefaultAccount)
-        ) {
+        // A Service has moved on to another version, and will name that version's pods.
+        if claims::is_fallback_of(self.pod, &next.service) {
             return None;
         }
         let namespace = self.pod.namespace().unwrap_or_default();
@@ -167,6 +167,7 @@ impl<'a> PodIdentity<'a> {
         let namespace = self.pod.namespace().unwrap_or_default();
         let accepts_any_service = self.names.len() == 1
             && self.replacement_name.is_none()
+            && !claims::is_fallback_of(self.pod, service)
             && !(self.naming == Naming::Qualified && self.has_own_service(service));
         self.selecting.iter().any(|selecting| {
             accepts_any_service

@@ -21,6 +21,7 @@ use lictor_operator_base::{claims::Naming, config::Config};
 use super::{
     changes::{RoutesByName, split_oversized_slice},
     compact::{CompactService, CompactSlice},
+    holds::Holds,
     join::ProxyLookup,
     mesh_pod::MeshPods,
     sidecar_pods::{PodReference, SidecarPods},
@@ -52,6 +53,7 @@ pub(super) struct RouteInputs {
     pub(super) backend_revision: u64,
     /// The Services that lead to a ready pod without a sidecar, as of the last computed routes.
     pub(super) unprotected_services: BTreeSet<Key>,
+    pub(super) holds: Holds,
     /// The Services whose routes must be recomputed.
     dirty: BTreeSet<Key>,
 }
@@ -80,6 +82,7 @@ impl RouteInputs {
             gateway_backends: (!config.gateway_api.has_routes()).then(BTreeSet::new),
             backend_revision: 0,
             unprotected_services: BTreeSet::new(),
+            holds: Holds::default(),
             dirty: BTreeSet::new(),
         }
     }
@@ -205,7 +208,8 @@ impl RouteInputs {
 
     /// Empties the queue of changed Services and returns the desired route of each.
     pub(super) fn take_changed_routes(&mut self, stored: &RoutesByName) -> Vec<DesiredRoute> {
-        let changed = mem::take(&mut self.dirty).into_iter().map(|key| {
+        self.dirty.extend(self.holds.ended().cloned());
+        let changed = mem::take(&mut self.dirty).into_iter().filter_map(|key| {
             match self.has_unprotected_pod(&key) {
                 true => self.unprotected_services.insert(key.clone()),
                 false => self.unprotected_services.remove(&key),
@@ -214,7 +218,12 @@ impl RouteInputs {
             let service = self.services.known.get(&key).and_then(Option::as_ref);
             let route =
                 service.and_then(|service| self.build_route(&key, service, stored.get(&name)));
-            DesiredRoute { name, uid: service.and_then(|service| service.uid.clone()), route }
+            let names_pods =
+                service.is_some_and(|service| !service.candidate_mesh_names.is_empty());
+            let is_held =
+                self.holds.delays(&key, route.as_ref().filter(|_| names_pods), stored.get(&name));
+            let uid = service.and_then(|service| service.uid.clone());
+            (!is_held).then_some(DesiredRoute { name, uid, route })
         });
         changed.collect()
     }

@@ -239,3 +239,22 @@ fn new_identity_only_pod_has_a_default_port_only_by_annotation() {
         assert_eq!(proxy_default_port(&desired_with_default_services(&pod, None)), expected);
     }
 }
+
+#[test]
+fn pod_without_a_name_has_the_fallback_until_a_service_selects_it() {
+    let default_account = json!({"spec": {"serviceAccountName": "default"}});
+    let (fallback, nodes) = ("default.bank", BTreeSet::new());
+    let pod = pod("web-0", "bank", default_account);
+    let desired = |services: &[&Service], registered, web_owner: &str| {
+        let owners = [("web", web_owner), (fallback, "bank")];
+        let mut owners = owners.map(|(name, owner)| (name.to_owned(), owner.to_owned())).into();
+        desired_state(&pod, registered, context(services, &nodes), &mut owners)
+    };
+    let (web, name) = (service("bank"), name_and_is_identity_only);
+    assert_eq!(name(desired(&[], None, "bank")), (fallback.to_owned(), true));
+    assert_eq!(name(desired(&[&web], Some(fallback), "bank")), ("web".to_owned(), false));
+    // The Service has another namespace's name, so it must not make the pod an instance.
+    let refused = desired(&[&web], Some(fallback), "shop");
+    assert_eq!(refused.notices[0].reason, "ServiceNameTaken");
+    assert_eq!(refused.wanted, DesiredInstances::Same(CheckStatus::Critical));
+}
