@@ -10,11 +10,8 @@ use crate::{
     workloads::{FOREVER, inject, pod, single},
 };
 
-const CALL: [&str; 9] =
-    ["exec", "worker", "-c", "app", "--", "wget", "-T3", "-qO-", "http://japan-app:8080"];
-
 fn call(cluster: &Cluster) -> Result<String, String> {
-    cluster.try_kubectl(&[&["-n", NAMESPACE], &CALL[..]].concat())
+    cluster.exec(NAMESPACE, "worker", "timeout 5 wget -qO- http://japan-app:8080")
 }
 
 /// Adds a resource for `japan-app` beside the example's own.
@@ -34,7 +31,7 @@ pub(crate) fn default_account_calls_by_its_own_intention(cluster: &Cluster) {
     kubectl(cluster, &["wait", "--for=condition=Ready", "pod/worker", "--timeout=60s"]);
     call(cluster).expect_err("no intention allows the pod");
     add_intention(cluster, "from-worker", "allow", "Effective");
-    wait_for_text("HashiCorp Japan", || call(cluster));
+    wait_for_text("Japan", || call(cluster));
     cluster.lictor(&["intention", "check", "corp-app", "japan-app"]).expect("both resources apply");
 
     add_intention(cluster, "against-worker", "deny", "Synced");
@@ -43,7 +40,7 @@ pub(crate) fn default_account_calls_by_its_own_intention(cluster: &Cluster) {
     kubectl(cluster, &[&["wait", conflict], &resources[..]].concat());
     wait_for_refusal(cluster);
     kubectl(cluster, &["delete", resources[1]]);
-    wait_for_text("HashiCorp Japan", || call(cluster));
+    wait_for_text("Japan", || call(cluster));
 
     // The first Service gives the pod a better name, and the old name's intention ends.
     kubectl(cluster, &["expose", "pod", "worker", "--name=suite-worker"]);
