@@ -82,7 +82,7 @@ pub(crate) fn lost_volume(cluster: &Cluster) {
         lictor(cluster, &[&["intention"], command, &[pair[0].as_str(), &pair[1]]].concat())
     };
     intention(&["create", "-deny"]);
-    wait_for_text(&pair[0], || {
+    wait_for_text("retired", || {
         let listed = "jsonpath={.status.emergencyDenies}";
         cluster.try_kubectl(&["-n", NAMESPACE, "get", "serviceintentions/api", "-o", listed])
     });
