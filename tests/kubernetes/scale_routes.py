@@ -38,6 +38,7 @@ def create_real_pod(name, command=""):
         "image": TOOLS,
         "imagePullPolicy": "IfNotPresent",
         "command": ["sh", "-c", f"{command} exec sleep 3600"],
+        "ports": [{"containerPort": port} for port in TARGET_PORTS if command],
     }
     spec = {
         "serviceAccountName": name,
