@@ -49,9 +49,14 @@ impl Substitutes {
     /// Returns the substitute for rejected intentions of several resources. It changes no
     /// permissions, so that one resource's invalid rule does not hold up the others' plain sources.
     pub(super) fn for_rejected_merge(entry: &Entry, stored: &StoredEntries) -> Option<Self> {
-        let mut merged = entry.intentions().filter(|entry| merge::is_merged(entry))?.clone();
+        let mut merged = entry.intentions()?.clone();
         let known = find_stored(stored, SERVICE_INTENTIONS, &entry::key(entry));
-        let known = known.and_then(Entry::intentions).map_or(&[][..], |known| &known.sources);
+        let known = known.and_then(Entry::intentions);
+        // The stored entry can have the sources of a resource that was just deleted.
+        if !merge::is_merged(&merged) && !known.is_some_and(merge::is_merged) {
+            return None;
+        }
+        let known = known.map_or(&[][..], |known| &known.sources);
         for source in merged.sources.iter_mut().filter(|source| !source.permissions.is_empty()) {
             let previous = known.iter().find(|known| known.name == source.name);
             source.permissions =

@@ -78,4 +78,5 @@ async fn rejected_permissions_hold_up_no_deny_of_another_object() {
     let denying = with_action("shop/a", "api", "deny");
     assert_eq!(fixture.sources_with(&[&denying, &rejected]).await, ["api deny", "web deny"]);
     assert_eq!(fixture.controller.current_conditions(&rejected)[0].reason, "ConsulAgentError");
+    assert_eq!(fixture.sources_with(&[&rejected]).await, ["web deny"], "a deletion applies too");
 }
