@@ -13,9 +13,8 @@ use crate::{
 
 /// Pods that try to use a service name that another namespace owns. The fields are the pod name,
 /// ServiceAccount, labels and annotations.
-const IMPERSONATING_PODS: [(&str, &str, &str, &str); 6] = [
+const IMPERSONATING_PODS: [(&str, &str, &str, &str); 5] = [
     ("by-account", "japan-app", "", ", lictor.dev/connect-service: japan-app"),
-    ("by-label", "default", ", app.kubernetes.io/name: japan-app", ""),
     ("by-annotation", "default", "", ", lictor.dev/connect-service: japan-app"),
     ("by-service", "default", ", takes: japan-app", ""),
     ("by-case", "japan-app", "", ", lictor.dev/connect-service: JAPAN-APP"),
@@ -72,6 +71,8 @@ pub(crate) fn is_not_stolen(cluster: &Cluster) {
     for (name, account, labels, annotations) in IMPERSONATING_PODS {
         all += &impersonating_pod_manifest(cluster, name, account, labels, annotations);
     }
+    let label = ", app.kubernetes.io/name: japan-app";
+    all += &impersonating_pod_manifest(cluster, "by-label", "default", label, "");
     apply_manifests(cluster, &all);
 
     assert_requests_are_denied(cluster);
@@ -88,6 +89,15 @@ pub(crate) fn is_not_stolen(cluster: &Cluster) {
     for (name, ..) in IMPERSONATING_PODS {
         assert_pod_is_rejected(cluster, name);
     }
+    cluster.kubectl(&[
+        "-n",
+        EVIL,
+        "wait",
+        "--for=condition=Ready",
+        "pod/by-label",
+        "--timeout=60s",
+    ]);
+    wait_for_log(cluster, "by-label", &format!("/svc/default.{EVIL} "));
     wait_for_log(cluster, "stranger", "is not registered");
     // A token that was copied from a running pod authenticates as that pod. A later check shows
     // that the token stops working when the pod is deleted.

@@ -233,8 +233,8 @@ const PHASES: &[Phase] = &[
                 "permissions, routes and the identity header apply on each HTTP port",
             protection::edit_updates_both_sync_times => "statuses satisfy Argo Rollouts",
             protection::new_service_renames_no_pod => "a new Service renames no running pod",
-            protection::unnamed_pod_is_closed_until_a_service_names_it =>
-                "a pod without a service name starts with closed ports",
+            protection::fallback_name_lasts_until_a_service_selects_the_pod =>
+                "a pod without a Service or an account starts with closed ports",
             protection::doctor_lists_open_ports => "doctor lists the pods with open ports",
         ],
     ],

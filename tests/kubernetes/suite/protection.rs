@@ -137,9 +137,9 @@ pub(crate) fn new_service_renames_no_pod(cluster: &Cluster) {
     assert_eq!(get(cluster, "auditor", "http://invoices/who"), "8080 auditor");
 }
 
-/// A pod without ports, account and Service is closed to others, and reaches only destinations
-/// outside the mesh. It joins the mesh when a Service selects it.
-pub(crate) fn unnamed_pod_is_closed_until_a_service_names_it(cluster: &Cluster) {
+/// A pod without an account and a Service is closed to others, and calls under its namespace's
+/// fallback name until a Service selects it.
+pub(crate) fn fallback_name_lasts_until_a_service_selects_the_pod(cluster: &Cluster) {
     cluster.assert_refuses_plaintext(&format!(
         "{}:8080",
         pod_field(cluster, "unnamed", ".status.podIP")
@@ -148,11 +148,13 @@ pub(crate) fn unnamed_pod_is_closed_until_a_service_names_it(cluster: &Cluster) 
     let response =
         cluster.exec(NAMESPACE, "unnamed", outside).unwrap_or_else(|error| panic!("{error}"));
     assert!(response.contains("BEGIN CERTIFICATE"), "{response}");
+    let refused = get(cluster, "unnamed", "http://invoices/cgi-bin/who");
+    assert!(!refused.starts_with("8080"), "{refused}");
     let patch =
         r#"[{"op": "add", "path": "/spec/sources/-", "value": {"name": "*", "action": "allow"}}]"#;
     kubectl(cluster, &["patch", "serviceintentions/invoices", "--type=json", "-p", patch]);
-    let refused = get(cluster, "unnamed", "http://invoices/cgi-bin/who");
-    assert!(!refused.starts_with("8080"), "{refused}");
+    let fallback = format!("8080 default.{NAMESPACE}");
+    wait_for_response(cluster, "unnamed", "http://invoices/cgi-bin/who", &fallback);
     create_service(cluster, "reporter", "unnamed");
     wait_for_response(cluster, "unnamed", "http://invoices/who", "8080 reporter");
 }
