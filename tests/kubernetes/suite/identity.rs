@@ -77,15 +77,7 @@ pub(crate) fn is_not_stolen(cluster: &Cluster) {
 
     assert_requests_are_denied(cluster);
     assert_intentions_are_rejected(cluster);
-    let roots = |namespace| {
-        let data = "jsonpath={.data.roots\\.pem}";
-        cluster.kubectl(&["-n", namespace, "get", "configmap", "lictor-roots", "-o", data])
-    };
-    let forged = r#"{"data":{"roots.pem":"forged"}}"#;
-    cluster.kubectl(&["-n", EVIL, "patch", "configmap", "lictor-roots", "-p", forged]);
-    eventually("forged roots are replaced", 20, || {
-        if roots(EVIL) == roots(SYSTEM) { Ok(()) } else { Err(roots(EVIL)) }
-    });
+    assert_forged_roots_are_replaced(cluster);
     for (name, ..) in IMPERSONATING_PODS {
         assert_pod_is_rejected(cluster, name);
     }
@@ -197,6 +189,18 @@ pub(crate) fn is_kept(cluster: &Cluster) {
     eventually("the key is still stored", 20, || {
         let answer = cluster.client(&request("GET", &path, cluster.token(), ""));
         if answer.contains(PROTECTED_KV_ENTRY.1) { Ok(()) } else { Err(answer) }
+    });
+}
+
+fn assert_forged_roots_are_replaced(cluster: &Cluster) {
+    let roots = |namespace| {
+        let data = "jsonpath={.data.roots\\.pem}";
+        cluster.kubectl(&["-n", namespace, "get", "configmap", "lictor-roots", "-o", data])
+    };
+    let forged = r#"{"data":{"roots.pem":"forged"}}"#;
+    cluster.kubectl(&["-n", EVIL, "patch", "configmap", "lictor-roots", "-p", forged]);
+    eventually("forged roots are replaced", 20, || {
+        if roots(EVIL) == roots(SYSTEM) { Ok(()) } else { Err(roots(EVIL)) }
     });
 }
 
