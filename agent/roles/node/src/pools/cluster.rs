@@ -8,14 +8,23 @@
 //! - A new cluster appears while none of its own servers is alive, for example after all servers
 //!   were lost and replaced.
 //! - Another cluster was running alongside its own, and its own servers have left the pool.
+//!
+//! A restarted agent can hear of another cluster before it hears of its own, so it first waits for
+//! its own servers.
 
-use std::{collections::BTreeSet, io, path::PathBuf};
+use std::{collections::BTreeSet, io, path::PathBuf, time::Duration};
 
 use lictor_api::contract::TAG_CLUSTER;
 use lictor_membership::{Member, MemberStatus};
 use lictor_runtime::files::{create_private_directory, write_atomically};
-use tokio::task::spawn_blocking;
+use tokio::{task::spawn_blocking, time::Instant};
 use uuid::Uuid;
+
+/// How long a restarted agent waits for its own servers after it has first seen only other ones.
+/// Joining and gossip take far less.
+const OWN_SERVERS_WAIT: Duration = Duration::from_secs(3);
+/// The extension of the file that lists the foreign clusters, one ID per line.
+const FOREIGN_EXTENSION: &str = "foreign";
 
 /// Tracks which cluster this agent sends its requests to when the gossip pool contains servers of
 /// several clusters.
@@ -27,6 +36,12 @@ pub(super) struct ClusterSelector {
     foreign: BTreeSet<String>,
     /// Whether this agent has already logged that only servers of other clusters are alive.
     is_waiting: bool,
+    /// Whether a server of the chosen cluster has been in the pool since this agent started.
+    has_seen_own: bool,
+    /// When the agent may switch although it has seen no server of its own.
+    patience_ends: Option<Instant>,
+    /// Whether the last update has waited for that time.
+    is_patient: bool,
     /// The file that stores the ID as one line of text.
     file: Option<PathBuf>,
 }
@@ -50,7 +65,17 @@ impl ClusterSelector {
                 }
             }
         }
-        Self { id, file, ..Self::default() }
+        let mut foreign = BTreeSet::new();
+        if let Some(path) = file.as_ref().map(|path| path.with_extension(FOREIGN_EXTENSION)) {
+            let text = tokio::fs::read_to_string(path).await.unwrap_or_default();
+            foreign.extend(text.lines().map(str::to_owned));
+        }
+        Self { id, foreign, file, ..Self::default() }
+    }
+
+    /// Returns when [`Self::update`] must run again, even if the pool does not change.
+    pub(super) fn next_update(&self) -> Option<Instant> {
+        self.patience_ends.filter(|_| self.is_patient)
     }
 
     /// Returns the cluster ID, or an empty string if none is known.
@@ -58,24 +83,21 @@ impl ClusterSelector {
         &self.id
     }
 
-    /// Chooses the cluster again from the members of the LAN pool, and writes the cluster ID to
-    /// disk if it changed.
+    /// Chooses the cluster again from the members of the LAN pool, and writes the cluster IDs to
+    /// disk if they changed.
     pub(super) async fn update(&mut self, lan: &[Member]) {
-        let Some(id) = self.next_cluster_id(lan) else { return };
-        if !self.id.is_empty() {
-            tracing::warn!(target: "agent", before = self.id, cluster = id, "this agent's servers are gone; switching to another cluster");
+        let known = self.foreign.clone();
+        if let Some(id) = self.next_cluster_id(lan) {
+            if !self.id.is_empty() {
+                tracing::warn!(target: "agent", before = self.id, cluster = id, "this agent's servers are gone; switching to another cluster");
+            }
+            (self.id, self.has_seen_own) = (id, true);
+            self.record_other_clusters(&live_clusters(lan));
+            store(self.file.clone(), format!("{}\n", self.id)).await;
         }
-        self.id = id;
-        self.record_other_clusters(&live_clusters(lan));
-        let Some(path) = self.file.clone() else { return };
-        let line = format!("{}\n", self.id);
-        let written = spawn_blocking(move || {
-            path.parent().map_or(Ok(()), create_private_directory)?;
-            write_atomically(&path, line.as_bytes())
-        });
-        let written = written.await;
-        if let Err(error) = written.unwrap_or_else(|error| Err(error.into())) {
-            tracing::warn!(target: "agent", %error, "failed to store the cluster ID");
+        if self.foreign != known {
+            let file = self.file.as_ref().map(|path| path.with_extension(FOREIGN_EXTENSION));
+            store(file, self.foreign.iter().flat_map(|id| [id.as_str(), "\n"]).collect()).await;
         }
     }
 
@@ -83,7 +105,17 @@ impl ClusterSelector {
     fn next_cluster_id(&mut self, lan: &[Member]) -> Option<String> {
         let servers = || lan.iter().filter(|member| member.is_server());
         let alive = live_clusters(lan);
-        self.foreign.retain(|id| servers().any(|server| server.tag(TAG_CLUSTER) == id));
+        self.is_patient = false;
+        self.has_seen_own |= servers().any(|server| server.tag(TAG_CLUSTER) == self.id);
+        if self.has_seen_own {
+            self.foreign.retain(|id| servers().any(|server| server.tag(TAG_CLUSTER) == id));
+        } else if !self.id.is_empty() && !alive.is_empty() {
+            let now = Instant::now();
+            self.is_patient = now < *self.patience_ends.get_or_insert(now + OWN_SERVERS_WAIT);
+            if self.is_patient {
+                return None;
+            }
+        }
         if alive.contains(&&*self.id) {
             self.record_other_clusters(&alive);
             return None;
@@ -107,6 +139,17 @@ impl ClusterSelector {
         self.foreign.extend(alive.iter().map(|id| (*id).to_owned()));
         self.foreign.remove(&self.id);
         self.is_waiting = false;
+    }
+}
+
+async fn store(file: Option<PathBuf>, text: String) {
+    let Some(path) = file else { return };
+    let written = spawn_blocking(move || {
+        path.parent().map_or(Ok(()), create_private_directory)?;
+        write_atomically(&path, text.as_bytes())
+    });
+    if let Err(error) = written.await.unwrap_or_else(|error| Err(error.into())) {
+        tracing::warn!(target: "agent", %error, "failed to store the cluster ID");
     }
 }
 
@@ -174,6 +217,22 @@ mod tests {
         );
         let y_larger = [(x, Alive), ("y", Alive), ("y", Alive)];
         assert_eq!(chosen_cluster_ids(&mut open().await, &[&[], &y_larger]).await, [x, x]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn restarted_agent_waits_for_its_own_servers() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || ClusterSelector::open(Some(dir.path().join("cluster")));
+        let x = &*Uuid::from_u128(1).to_string();
+        let (both, foreign) = ([(x, Alive), ("y", Alive)], [("y", Alive)]);
+        chosen_cluster_ids(&mut open().await, &[&[(x, Alive)], &both]).await;
+        let with_failed = [(x, Failed), ("y", Alive)];
+        assert_eq!(chosen_cluster_ids(&mut open().await, &[&foreign, &with_failed]).await, [x, x]);
+
+        let mut replaced = open().await;
+        assert_eq!(chosen_cluster_ids(&mut replaced, &[&[("z", Alive)]]).await, [x]);
+        tokio::time::sleep_until(replaced.next_update().unwrap()).await;
+        assert_eq!(chosen_cluster_ids(&mut replaced, &[&[("z", Alive)]]).await, ["z"]);
     }
 
     #[tokio::test]

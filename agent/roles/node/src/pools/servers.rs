@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use lictor_api::contract::{ROLE_SERVER, TAG_CLUSTER, TAG_ROLE};
 use lictor_membership::{Member, Pool};
 use lictor_transport::servers::{KnownServer, Servers};
-use tokio::sync::watch;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::ClusterSelector;
@@ -100,9 +103,11 @@ pub(super) async fn follow(
                 else => std::future::pending().await,
             }
         };
+        let retry = chosen.next_update().filter(|_| own.is_none());
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = changed => {}
+            () = sleep_until(retry.unwrap_or_else(Instant::now)), if retry.is_some() => {}
         }
     }
 }
