@@ -1,7 +1,6 @@
 //! Computes the desired catalog state of pods and Services, and the transactions that reach it.
 //! Performs no I/O.
 
-pub mod exposure;
 pub mod plan;
 pub mod registration;
 pub mod sync;

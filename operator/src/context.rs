@@ -14,6 +14,7 @@ use kube::{
     runtime::events::{Event, EventType, Recorder, Reporter},
 };
 use lictor_api::{contract::OPERATOR, names::prefix, types::attached_route::OverriddenEntry};
+use lictor_injection::exposure::PodExposures;
 use lictor_injection::intentions::Intentions;
 use lictor_operator_base::{claims::Owners, config::Config, protocols::ServiceProtocols};
 use tokio::sync::watch;
@@ -22,7 +23,7 @@ use self::{
     chains::Chains,
     rebuild::{KeptNames, Progress},
 };
-use crate::{catalog::exposure::PodExposures, servers::fence::Fence, watch::cache::Key};
+use crate::{servers::fence::Fence, watch::cache::Key};
 
 /// The API server's limit for an Event note.
 const MAX_NOTE_BYTES: usize = 1024;

@@ -14,7 +14,8 @@
 //! called streams. Each stream is authorized and logged separately, and gets its own connection to
 //! the application.
 //!
-//! The HTTP ports of an HTTP service are served request by request instead (see [`http`]).
+//! The HTTP ports of an HTTP service are served request by request instead (see [`http`]). On a
+//! lenient port of a TCP service, the client's first bytes decide between the two.
 //!
 //! At a terminating gateway or a mesh gateway, a connection's [`Backend`] takes the place of the
 //! application.
@@ -30,11 +31,11 @@ mod requests;
 mod routed_export;
 mod stream;
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use lictor_api::{SpiffeId, mesh::v1};
 use lictor_copy::{Group, TlsStream, Work};
-use lictor_l7::limits::RequestLimiter;
+use lictor_l7::{detect::starts_request, limits::RequestLimiter};
 use lictor_runtime::accept::{ConnectionLimiter, Slot, WhenFull};
 use lictor_sidecar_authorization::{
     Authorizer, Caller, Connector,
@@ -55,7 +56,7 @@ use lictor_sidecar_telemetry::{
 };
 use parking_lot::Mutex;
 use socket2::SockRef;
-use tokio::{io::AsyncWriteExt as _, sync::watch};
+use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::sleep};
 
 use self::{
     application::Application,
@@ -70,6 +71,20 @@ use crate::{
 /// Maximum number of idle, reusable connections from one IP address. This is enough for the
 /// connection pools of eight sidecars on one host.
 const MAX_IDLE_PER_SOURCE: usize = 32;
+
+/// On a lenient port, a connection that is silent for this long counts as TCP.
+const MAX_SILENCE: Duration = Duration::from_secs(10);
+
+/// How a client's stream is served.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Handling {
+    Tcp {
+        has_authorizer: bool,
+    },
+    Http,
+    /// As HTTP if it starts with a request, and otherwise as TCP.
+    ByFirstBytes,
+}
 
 /// The proxy that forwards inbound mesh connections to the local application.
 #[derive(Debug)]
@@ -137,6 +152,8 @@ impl AuthenticatedClient {
             address: record.src_addr,
             local_address: self.stream.tcp().local_addr().unwrap_or(record.src_addr),
             local_id: self.identity.leaf().spiffe_id.clone(),
+            port: self.port,
+            was_admitted: false,
         }
     }
 }
@@ -278,16 +295,19 @@ impl Inbound {
             if proxy.pod.as_ref().is_some_and(|pod| pod.transparent && pod.permissive)
                 && client.is_local_service()
             {
-                let source = client.id.service_name().unwrap_or_default();
-                Box::pin(self.wait_for_new_intention(source)).await;
+                let source = Source::local(client.id.service_name().unwrap_or_default(), None);
+                Box::pin(self.wait_for_new_intention(source.at_port(client.port))).await;
             }
-            let negotiated_http = matches!(client.alpn, Some(Alpn::Http1 | Alpn::Http2));
-            if negotiated_http || self.application.http_protocol(&proxy, client.port).is_some() {
-                return Box::pin(self.proxy_http(client, record)).await;
-            }
-            let has_external_authorization = !proxy.external_authorization.is_empty();
+            let handling = self.choose_handling(&proxy, client);
             drop(proxy);
-            self.proxy_tcp(client, record, has_external_authorization).await
+            let connected = match handling {
+                Handling::Http => None,
+                _ => match self.proxy_tcp(client, record, handling).await? {
+                    Some(connected) => Some(connected),
+                    None => return Ok(()),
+                },
+            };
+            Box::pin(self.proxy_http(client, record, connected)).await
         };
         let Err(failed) = proxied.await else { return Outcome::new(Class::Ok) };
         self.count_connection(record, &client.id, failed.class);
@@ -304,6 +324,26 @@ impl Inbound {
         failed
     }
 
+    fn choose_handling(&self, proxy: &v1::Proxy, client: &AuthenticatedClient) -> Handling {
+        if matches!(client.alpn, Some(Alpn::Http1 | Alpn::Http2)) {
+            return Handling::Http;
+        }
+        if self.application.http_protocol(proxy, client.port).is_none() {
+            return Handling::Tcp { has_authorizer: !proxy.external_authorization.is_empty() };
+        }
+        let source = Source::of_certificate(&client.id, &client.peer).at_port(client.port);
+        let has_request_rules = || {
+            authorize_client(self.state.policy.borrow().as_deref(), source) == Err(Denied::HttpOnly)
+        };
+        match proxy.lenient_http.is_none()
+            || client.opened == Some(Stream::Http)
+            || has_request_rules()
+        {
+            true => Handling::Http,
+            false => Handling::ByFirstBytes,
+        }
+    }
+
     fn count_connection(&self, record: &mut Record, caller: &SpiffeId, result: Class) {
         let datacenter = record.peer_datacenter.clone();
         let labels = Labels::inbound(caller.service_name().unwrap_or_default())
@@ -311,19 +351,20 @@ impl Inbound {
         record.count_call(&self.state.traffic, &labels, result);
     }
 
-    /// Authorizes a client's stream and copies until both directions have ended.
+    /// Authorizes a client's stream and copies until both directions have ended. If the stream turns
+    /// out to carry HTTP, returns the unused connection to the application instead.
     async fn proxy_tcp(
         &self,
         client: &mut AuthenticatedClient,
         record: &mut Record,
-        has_external_authorization: bool,
-    ) -> Result<(), Outcome> {
-        let source = Source::of_certificate(&client.id, &client.peer);
+        handling: Handling,
+    ) -> Result<Option<Box<TcpStream>>, Outcome> {
+        let mut source = Source::of_certificate(&client.id, &client.peer).at_port(client.port);
         let mut policy = self.state.policy.subscribe();
         let admitted = authorize_client(policy.borrow().as_deref(), source);
         admitted.map_err(|denied| Outcome::because(Class::Denied, denied))?;
         let _counted = self.admit_connection(Work::Transfer)?;
-        if has_external_authorization {
+        if handling == (Handling::Tcp { has_authorizer: true }) {
             let caller = client.describe(record);
             Box::pin(async move { self.authorizer.authorize_connection(&caller).await }).await?;
         }
@@ -333,6 +374,13 @@ impl Inbound {
         if opened.is_some() {
             let sent = send_response_frame(stream, Answer::Ok).await;
             sent.map_err(|error| Outcome::because(Class::Reset, error))?;
+        }
+        source = source.admitted();
+        if handling == Handling::ByFirstBytes
+            && Box::pin(self.starts_with_request(stream, application.tcp(), source)).await
+            && let ApplicationStream::Plain(connected) = application
+        {
+            return Ok(Some(Box::new(connected)));
         }
         self.count_connection(record, &client.id, Class::Ok);
         tokio::select! {
@@ -351,7 +399,25 @@ impl Inbound {
             idle = record.track_until_idle(self.state.idle_timeout()) => Err(idle),
         }?;
         drop(SockRef::from(application.tcp()).set_linger(None));
-        Ok(())
+        Ok(None)
+    }
+
+    /// Waits until either side sends, and returns whether the client starts with an HTTP request.
+    /// After any other event, the copy finds the same event and handles it.
+    async fn starts_with_request(
+        &self,
+        client: &mut TlsStream,
+        application: &TcpStream,
+        source: Source<'_>,
+    ) -> bool {
+        let (mut policy, mut greeting) = (self.state.policy.subscribe(), [0]);
+        tokio::select! {
+            biased;
+            _ = wait_until_denied(source, &mut policy, false) => false,
+            bytes = client.peek() => bytes.is_ok_and(starts_request),
+            _ = application.peek(&mut greeting) => false,
+            () = sleep(MAX_SILENCE) => false,
+        }
     }
 
     async fn connect(

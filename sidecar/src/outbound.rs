@@ -34,7 +34,7 @@ use std::{
 };
 
 use lictor_copy::{Group, Work};
-use lictor_l7::server::ClientStream;
+use lictor_l7::{detect::starts_request, server::ClientStream};
 use lictor_runtime::accept::{ConnectionLimiter, WhenFull};
 use lictor_sidecar_base::{
     count::{ConnectionCounter, ConnectionGuard},
@@ -54,7 +54,7 @@ use self::destination::Destination;
 use self::{
     attached::{AttachedRoutes, Backends},
     destination::EndpointChooser,
-    http::{FindRouter, HttpRoutes},
+    http::{FindRouter, HttpRoutes, starts_with_request},
     replay::ReplayBuffer,
     router::Router,
 };
@@ -202,7 +202,7 @@ impl Outbound {
         if outcome.class != Class::Ok {
             reset(stream);
         }
-        self.count_connection(&mut record, None, outcome.class);
+        self.count_connection(&mut record, None, outcome.class, &[]);
         record.close(outcome, &self.cluster.state.failures);
     }
 
@@ -213,6 +213,7 @@ impl Outbound {
         record: &mut Record,
         instance: Option<&Arc<Instance>>,
         result: Class,
+        first_bytes: &[u8],
     ) {
         let Some(cluster) = self.cluster.current() else { return };
         let (target, peer) = (&cluster.target, cluster.peer(instance));
@@ -228,6 +229,9 @@ impl Outbound {
             .in_datacenter(peer.datacenter.as_deref())
             .through_gateway(instance.and_then(|instance| instance.gateway_name()));
         record.count_call(&self.cluster.state.traffic, &labels, result);
+        if starts_request(first_bytes) && self.routes.borrow().is_none() {
+            self.cluster.state.traffic.note_http(&labels);
+        }
     }
 
     /// Admits a connection, and proxies it as HTTP or as TCP.
@@ -246,7 +250,12 @@ impl Outbound {
             // The catalog name arrives with the endpoints.
             record.service = self.cluster.service_label();
         }
-        let router = self.http_routes().filter(|_| is_routed);
+        let mut router = self.http_routes().filter(|_| is_routed);
+        if router.as_ref().is_some_and(HttpRoutes::are_lenient)
+            && !Box::pin(starts_with_request(application)).await
+        {
+            router = None;
+        }
         // For HTTP, an upstream's own limit applies to the connections to its instances.
         let limit = match router {
             Some(_) => self.cluster.limits.max_connections,
@@ -412,11 +421,11 @@ impl Outbound {
                 NotEstablished::NoTargetPorts(to, replay.early_data().to_vec())
             }
             _ => {
-                self.count_connection(record, instance.as_ref(), outcome.class);
+                self.count_connection(record, instance.as_ref(), outcome.class, &[]);
                 NotEstablished::Failed(outcome)
             }
         })?;
-        self.count_connection(record, instance.as_ref(), Class::Ok);
+        self.count_connection(record, instance.as_ref(), Class::Ok, replay.early_data());
         *record.bytes.sent.get_mut() += replay.early_data().len() as u64;
         Ok(established)
     }

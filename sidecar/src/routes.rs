@@ -31,6 +31,8 @@ pub(crate) struct Route {
     pub(crate) retry: Option<RetryConditions>,
     pub(crate) request_headers: HeaderEditor,
     pub(crate) response_headers: HeaderEditor,
+    /// See [`v1::Route::is_lenient`].
+    pub(crate) is_lenient: bool,
     /// Never empty.
     splits: Vec<Split>,
 }
@@ -76,6 +78,11 @@ impl Routes {
         Some(renamed)
     }
 
+    /// Returns whether only an `appProtocol` makes the upstream HTTP.
+    pub(crate) fn are_lenient(&self) -> bool {
+        matches!(&self.routes[..], [only] if only.is_lenient)
+    }
+
     /// Returns the first route that matches `request`.
     pub(crate) fn find(&self, request: &Parts) -> Option<&Route> {
         self.routes.get(self.matches.first_match(request)?)
@@ -116,6 +123,7 @@ impl Route {
             retry: route.retry.as_ref().map(RetryConditions::compile).transpose()?,
             request_headers: HeaderEditor::compile(route.request_headers.as_ref())?,
             response_headers: HeaderEditor::compile(route.response_headers.as_ref())?,
+            is_lenient: route.is_lenient,
             splits,
         })
     }

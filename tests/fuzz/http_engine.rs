@@ -2,6 +2,7 @@
 
 use http::{Request, uri::PathAndQuery};
 use lictor_l7::{
+    detect::starts_request,
     framing::FramingScanner,
     http2::{filter::FrameFilter, path_aliases::PathAliases},
     target::unmask_target,
@@ -56,5 +57,13 @@ pub(crate) fn check_frame_filter(input: &[u8]) {
         for length in [1, 7] {
             assert_eq!(filter(length), filter(usize::MAX));
         }
+    }
+}
+
+/// A request is recognized however much of it has arrived, once its target has started.
+pub(crate) fn check_request_detection(input: &[u8]) {
+    if starts_request(input) {
+        let target = input.iter().position(|byte| *byte == b' ').expect("a method ends") + 1;
+        assert!((target + 1..input.len()).take(300).all(|end| starts_request(&input[..end])));
     }
 }

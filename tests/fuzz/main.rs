@@ -78,6 +78,7 @@ targets! {
     query: http::check_query_string_parser, ["%", "%2B", "+", "&", "=", "near=_agent", "token=x", "?", "%ff", "ä"];
     grpc_framing: http::check_grpc_framing, ["\0\0\0\0\0", "\0\0\0\0\u{1}a", [0u8, 255, 255, 255, 255]];
     request_framing: http_engine::check_framing_scanner, ["\r\n", "\n", "Content-Length: ", "Transfer-Encoding: chunked\r\n", "0\r\n\r\n", "ffffffffffffffff", ";"];
+    request_start: http_engine::check_request_detection, ["GET /", "PRI *", " HTTP/1.1", "\r\n", "\n", " "];
     request_target: http_engine::check_target_masking, ["/", "?", "#", "\"", "<", "`", "|", "%", "é"];
     http2_frames: http_engine::check_frame_filter, ["\0\0\0\0\0\0\0\0\x01", "A\x03a%b", "\x04\x03/?<", "\x7f", " ", "\0\x05:path"];
     request_path: http_rules::check_path_normalization, ["/", "..", ".", "\\", "%", "%2e", "%2F", "%5c", "%25", "%32", ";", "?"];
@@ -115,7 +116,7 @@ targets! {
     probe_path: kubernetes::check_probe_relay, ["/", "//", "http://", "?", "#", "%", "%2C", ",", "$(A)", " "];
     exposition: kubernetes::check_metrics_conversion, ["# HELP a ", "# TYPE a ", "# EOF\n", "info", "{", "}", "=\"", "\"", "\\", ",", " # {", " 1.5", "\r", "\n"];
     trace_headers: trace_headers::check_trace_context_round_trip, ["\ntraceparent:", "\nb3:", "\nx-b3-sampled:", "\nx-b3-flags:1", "-", "-d", "ff", "0000000000000000"];
-    cni_rules: cni::check_rules_annotation, ["\"openPorts\":", "[", "]", ",", "0", "65536", "\"::/0\"", "null"];
+    cni_rules: cni::check_rules_annotation, ["\"networkPorts\":[\"443=::/0\"],", "\"openPorts\":", "[", "]", ",", "0", "65536", "\"::/0\"", "null"];
     cni_network: cni::check_network_list_editing, ["\"plugins\":", "{\"type\":\"lictor-cni\"},", "[", "]", "{}", ",", "null", "0.2.0"];
     corefile: kubernetes::check_corefile_editing, ["# BEGIN lictor (managed by lictor-operator, do not edit)\n", "# END lictor\n", "\n}\n", "{", "\n", "consul:53 ", "\"", "#", "(a)", "import custom/*.server\n", "errors\ncache 1\nforward . 10.96.0.53\n"];
 }

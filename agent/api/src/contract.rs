@@ -48,6 +48,9 @@ pub const TAG_CLUSTER: &str = "cluster";
 /// Service meta key for the UID of the instance's pod. Servers use it to identify callers of `Sign`
 /// and `Watch`. Only the operator may write or remove an instance that has this key.
 pub const META_POD_UID: &str = "pod-uid";
+/// Metadata key with the name in a pod's certificate. Set only on an alias, which registers the pod
+/// under the name of a Service that selects it.
+pub const META_POD_IDENTITY: &str = "k8s-pod-identity";
 /// Service meta key for the name of the instance's pod. Written by the operator. Servers compare it
 /// with the caller's token.
 pub const META_POD_NAME: &str = "pod-name";

@@ -1,9 +1,11 @@
 //! The redirection rules of a transparent pod. The webhook writes them into a pod annotation, and
 //! the CNI plugin installs them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt, num::NonZeroU16, str::FromStr};
 
 use serde::{Deserialize, Serialize};
+
+use crate::network::Network;
 
 /// Full key of the annotation that holds [`PodRules`] as JSON.
 pub const RULES_ANNOTATION: &str = "lictor.dev/redirect-rules";
@@ -28,6 +30,38 @@ pub struct PodRules {
     pub excluded_networks: BTreeSet<String>,
     /// Ports that accept inbound connections directly.
     pub open_ports: BTreeSet<u16>,
+    /// Ports that accept inbound connections directly from one network, each as a [`NetworkPort`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub network_ports: BTreeSet<String>,
+}
+
+/// A port that the clients in one network reach without mTLS, written `8443=10.0.0.0/16`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NetworkPort {
+    pub port: u16,
+    pub network: Network,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a port with a network, such as 8443=10.0.0.0/16")]
+pub struct InvalidNetworkPort(String);
+
+impl FromStr for NetworkPort {
+    type Err = InvalidNetworkPort;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parsed = text.split_once('=').and_then(|(port, network)| {
+            let port = port.trim().parse::<NonZeroU16>().ok()?.get();
+            Some(Self { port, network: network.trim().parse().ok()? })
+        });
+        parsed.ok_or_else(|| InvalidNetworkPort(text.to_owned()))
+    }
+}
+
+impl fmt::Display for NetworkPort {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}={}", self.port, self.network)
+    }
 }
 
 impl PodRules {
@@ -37,6 +71,7 @@ impl PodRules {
             + self.excluded_ports.len()
             + self.excluded_networks.len()
             + self.open_ports.len()
+            + self.network_ports.len()
     }
 
     /// Returns the value of [`RULES_ANNOTATION`].

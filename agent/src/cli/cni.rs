@@ -100,6 +100,7 @@ fn parse_rules(arguments: &str) -> anyhow::Result<Rules> {
     let dns_ip = dns_ip.map(|ip| parse::<IpAddr>("ConsulDNSIP", "an IP address", &ip));
     let nonzero = |port: u16| (port > 0).then_some(port);
     Ok(Rules {
+        network_ports: Vec::new(),
         port: nonzero(settings.proxy_outbound_port).unwrap_or(REDIRECTED_PORT),
         excluded_users,
         excluded_ports: parse_list(
@@ -150,6 +151,7 @@ mod tests {
     #[test]
     fn converts_nomad_settings_to_rules() {
         let expected = Rules {
+            network_ports: Vec::new(),
             port: 15002,
             excluded_users: vec![101, 7],
             excluded_ports: vec![],

@@ -118,6 +118,7 @@ impl RedirectCommand {
             ),
         };
         Ok(Rules {
+            network_ports: Vec::new(),
             port: outbound.unwrap_or(REDIRECTED_PORT),
             excluded_users: [&[proxy_user][..], &self.exclude_uid].concat(),
             excluded_ports: self.exclude_outbound_port.clone(),
@@ -244,6 +245,7 @@ mod tests {
              443 -exclude-outbound-cidr 10.0.0.0/8 -proxy-outbound-port 7000 -consul-dns-port 8600"
         );
         let expected = Rules {
+            network_ports: Vec::new(),
             port: 7000,
             excluded_users: vec![7, 8, 9],
             excluded_ports: vec![443],

@@ -11,9 +11,11 @@
 //! 1. The `connect-service` annotation.
 //! 2. The `kubernetes-service` annotation.
 //! 3. With qualified names, the ServiceAccount, if a Service or the pod's workload has its name.
-//! 4. The Service that selects the pod.
+//! 4. The Service that selects the pod, or another version of its Argo Rollout.
 //! 5. The ServiceAccount, unless it is `default`.
 //! 6. The namespace's [`fallback_name`], which no other namespace can have.
+//!
+//! If the result of rules 4 and 5 has another owner, the pod gets a [`stand_in_name`].
 //!
 //! # Ownership
 //!
@@ -25,7 +27,7 @@
 //! with its suffix.
 //!
 //! A pod in the owning namespace qualifies if its ServiceAccount has the name, or if a Service with
-//! the name selects it. Other pods are not registered, so they get no certificate and no DNS
+//! the name selects it. Other pods get neither the name's certificate nor its DNS
 //! record. Otherwise any pod could receive the traffic of `payments`.
 //!
 //! INVARIANT: creating a Service, a ServiceAccount or a pod never takes a name from the namespace
@@ -46,6 +48,7 @@ use lictor_api::{
     contract::{ANNOTATION_SERVICE, ANNOTATION_SERVICES},
     names::fold,
     namespace::{self, Pattern, wildcard},
+    spiffe::is_service_name,
     types::claim::{self, Claim, ClaimedBy, check_owner},
 };
 
@@ -125,7 +128,7 @@ pub type Owners = BTreeMap<String, String>;
 const INSTALL_WINDOW_SECONDS: i64 = 600;
 
 /// `clusterIP` of a headless Service.
-const HEADLESS_CLUSTER_IP: &str = "None";
+pub const HEADLESS_CLUSTER_IP: &str = "None";
 
 /// Maximum number of service names that one namespace may own. Equals the Kubernetes limit of
 /// Services per namespace. A namespace still owns a name after the Service or pod with that name is
@@ -143,11 +146,28 @@ pub fn fallback_name(namespace: &str) -> String {
 
 /// Returns whether `service` is the [`fallback_name`] of the pod's namespace, and the pod may use it.
 pub fn is_fallback_of(pod: &Pod, service: &str) -> bool {
-    let suffix = service.strip_prefix(FALLBACK_PREFIX);
-    suffix.is_some_and(|suffix| Some(suffix) == pod.metadata.namespace.as_deref())
-        && !pod::has_own_account(pod)
+    service.starts_with(FALLBACK_PREFIX)
+        && is_stand_in_of(pod, service, Naming::Plain)
+        && service.matches('.').count() == 1
+}
+
+/// Returns the name of a pod whose name `wanted` has another owner: `wanted` with the namespace as a
+/// suffix, or the [`fallback_name`] if that is taken too.
+pub fn stand_in_name(wanted: &str, namespace: &str, owners: &Owners) -> String {
+    let own = format!("{wanted}.{namespace}");
+    let is_usable = is_service_name(&own) && check_available(&own, namespace, owners).is_ok();
+    if is_usable { own } else { fallback_name(namespace) }
+}
+
+/// Returns whether `service` is a name that the pod has only until it can have a better one.
+pub fn is_stand_in_of(pod: &Pod, service: &str, naming: Naming) -> bool {
+    let Some((short, suffix)) = service.rsplit_once('.') else { return false };
+    Some(suffix) == pod.metadata.namespace.as_deref()
+        && (short == "default"
+            || naming != Naming::Qualified && service != pod::service_account(pod))
         && !pod::is_gateway(pod)
         && annotated_service_name(pod).is_none()
+        && annotations::list(pod.annotations(), ANNOTATION_SERVICES).is_empty()
 }
 
 /// Looks up the owner of a service name, ignoring case.
@@ -279,6 +299,18 @@ pub fn selecting_services<'a>(
     found
 }
 
+/// Returns the Services that can name a pod, sorted by name. Besides the selecting ones, these are
+/// the Services of its Argo Rollout, so that all versions have one name.
+pub fn naming_services<'a>(pod: &Pod, services: &[&'a Service]) -> Vec<&'a Service> {
+    let names = |service: &&Service| {
+        (pod::matches_selector(service, pod) || pod::selects_other_version(service, pod))
+            && service_selector(service).is_some()
+    };
+    let mut found: Vec<_> = services.iter().copied().filter(names).collect();
+    found.sort_by_key(|service| service.name_any());
+    found
+}
+
 /// Returns the service name in the pod's `connect-service` or `kubernetes-service` annotation.
 pub fn annotated_service_name(pod: &Pod) -> Option<&str> {
     let annotation = |name| annotations::get(pod.annotations(), name);
@@ -396,7 +428,7 @@ fn name(pod: &Pod, selecting: &[&Service], naming: Naming) -> Name {
 ///
 /// The criteria are, in order: the Service targets the annotated port, is named after the
 /// ServiceAccount, is named after the workload, and is not headless. Ties are sorted by name.
-fn best_ranked_services<'a>(
+pub fn best_ranked_services<'a>(
     pod: &Pod,
     selecting: &[&'a Service],
     workload: &[&str],
@@ -460,7 +492,7 @@ pub fn check_claim(
     let namespace = pod.namespace().unwrap_or_default();
     check_available(&service, &namespace, owners)?;
     let matches_name = |given: &str| naming.matches_catalog_name(given, &namespace, &service);
-    if is_fallback_of(pod, &service)
+    if is_stand_in_of(pod, &service, naming)
         || selecting.iter().any(|selecting| matches_name(&selecting.name_any()))
     {
         return Ok(());

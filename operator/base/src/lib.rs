@@ -10,6 +10,7 @@ pub mod corefile;
 
 // The service name of a pod, and the protocols of its ports.
 pub mod claims;
+pub mod identity;
 pub mod protocols;
 
 // Accessors for pods and annotations.

@@ -34,6 +34,8 @@ use crate::{
 
 /// Label whose value is the suffix that a ReplicaSet adds to its Deployment's name.
 const TEMPLATE_HASH_LABEL: &str = "pod-template-hash";
+/// The same for Argo Rollouts, which also adds it to the selectors of a Rollout's Services.
+pub const ROLLOUT_HASH_LABEL: &str = "rollouts-pod-template-hash";
 /// Minimum length of a CronJob's Job suffix. The suffix is the Unix time in minutes, which has had
 /// eight digits since 1989.
 const CRON_JOB_DIGITS: usize = 8;
@@ -172,6 +174,18 @@ pub fn matches_selector(service: &Service, pod: &Pod) -> bool {
     })
 }
 
+/// Returns whether a Service selects another version of the pod's Argo Rollout.
+pub fn selects_other_version(service: &Service, pod: &Pod) -> bool {
+    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    selector.is_some_and(|selector| {
+        let differs = |(key, value): &(&String, &String)| pod.labels().get(*key) != Some(*value);
+        selector.len() > 1
+            && pod.labels().contains_key(ROLLOUT_HASH_LABEL)
+            && service.metadata.namespace == pod.metadata.namespace
+            && selector.iter().filter(differs).map(|(key, _)| key).eq([ROLLOUT_HASH_LABEL])
+    })
+}
+
 pub fn tcp_service_ports(service: &Service) -> impl Iterator<Item = &core::v1::ServicePort> {
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     ports.filter(|port| is_tcp(port.protocol.as_deref()))
@@ -279,7 +293,9 @@ pub fn workloads(pod: &Pod) -> Vec<&str> {
     let name = owner.name.as_str();
     match owner.kind.as_str() {
         "ReplicaSet" => {
-            let hash = pod.labels().get(TEMPLATE_HASH_LABEL);
+            let hash = [TEMPLATE_HASH_LABEL, ROLLOUT_HASH_LABEL]
+                .iter()
+                .find_map(|key| pod.labels().get(*key));
             let deployment = hash.and_then(|hash| name.strip_suffix(hash)?.strip_suffix('-'));
             vec![deployment.unwrap_or(name)]
         }

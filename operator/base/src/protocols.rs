@@ -161,7 +161,7 @@ fn has_word(port: &ServicePort, words: &[&str]) -> bool {
 }
 
 /// Returns whether a Service has ports, and all of them serve monitoring.
-pub(crate) fn is_for_monitoring(service: &Service) -> bool {
+pub fn is_for_monitoring(service: &Service) -> bool {
     let mut ports = pod::tcp_service_ports(service).peekable();
     ports.peek().is_some() && ports.all(|port| has_word(port, &MONITORING_WORDS))
 }

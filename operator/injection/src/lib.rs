@@ -1,4 +1,4 @@
-//! Decides which pods get a sidecar, and computes the patch.
+//! Decides which pods get a sidecar, computes the patch, and finds the ports that it leaves open.
 //!
 //! These modules perform no I/O: they take a pod and return a patch or an error. The webhook runs
 //! them at admission. Registration validates the pod again, because annotations can be edited
@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod exposure;
 pub mod gateway;
 pub mod intentions;
 pub mod limits;

@@ -12,7 +12,7 @@ use kube::ResourceExt as _;
 use lictor_api::{
     contract::{ENV_PLAINTEXT_PORT, PLAINTEXT_PORT, REDIRECTED_PORT, REDIRECTING_USER},
     network::Network,
-    pod_rules::{MAX_ENTRIES, PodRules},
+    pod_rules::{MAX_ENTRIES, NetworkPort, PodRules},
 };
 use lictor_operator_base::{
     annotations::{self, InvalidValue, Pairs},
@@ -58,6 +58,7 @@ impl Redirect {
             excluded_ports: parse_exclusions(pairs, "outbound-ports", "a port number", port)?,
             excluded_networks: parse_exclusions(pairs, "outbound-cidrs", "a network", network)?,
             open_ports: excluded_inbound_ports(pairs)?,
+            network_ports: network_ports(pairs)?,
         };
         let count = rules.entries();
         if uses_cni && count > MAX_CNI_EXCLUSIONS {
@@ -119,6 +120,7 @@ impl Redirect {
         command.extend(format_list_flag("exclude-outbound-port", &rules.excluded_ports));
         command.extend(format_list_flag("exclude-outbound-cidr", &rules.excluded_networks));
         command.extend(format_list_flag("open-inbound-port", &rules.open_ports));
+        command.extend(format_list_flag("open-to-network", &rules.network_ports));
         container["command"] = command.into();
         let plaintext_port = rules.plaintext_port.to_string();
         container["env"] = json!([{"name": ENV_PLAINTEXT_PORT, "value": plaintext_port}]);
@@ -127,9 +129,38 @@ impl Redirect {
 }
 
 /// Returns the ports in the pod's `transparent-proxy-exclude-inbound-ports` annotation, which stay
-/// reachable without mTLS.
+/// reachable without mTLS for all clients.
 pub(super) fn excluded_inbound_ports(pairs: &Pairs) -> Result<BTreeSet<u16>, InvalidValue> {
-    parse_exclusions(pairs, "inbound-ports", "a port number", port)
+    let open = inbound_exclusions(pairs)?.into_iter().filter_map(|item| match item {
+        InboundExclusion::ForAll(port) => Some(port),
+        InboundExclusion::ForNetwork(_) => None,
+    });
+    Ok(open.collect())
+}
+
+/// Returns the items of the same annotation that name a network, each as a [`NetworkPort`].
+fn network_ports(pairs: &Pairs) -> Result<BTreeSet<String>, InvalidValue> {
+    let listed = inbound_exclusions(pairs)?.into_iter().filter_map(|item| match item {
+        InboundExclusion::ForAll(_) => None,
+        InboundExclusion::ForNetwork(text) => Some(text),
+    });
+    Ok(listed.collect())
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum InboundExclusion {
+    ForAll(u16),
+    ForNetwork(String),
+}
+
+fn inbound_exclusions(pairs: &Pairs) -> Result<BTreeSet<InboundExclusion>, InvalidValue> {
+    let expected = "a port number, or a port with a network such as 8443=10.0.0.0/16";
+    parse_exclusions(pairs, "inbound-ports", expected, |text| {
+        let for_network = || Some(text.parse::<NetworkPort>().ok()?.to_string());
+        port(text)
+            .map(InboundExclusion::ForAll)
+            .or_else(|| for_network().map(InboundExclusion::ForNetwork))
+    })
 }
 
 /// Returns a warning for each `transparent-proxy-exclude-*` annotation. Called for pods without a

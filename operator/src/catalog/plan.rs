@@ -149,7 +149,7 @@ impl Instance {
 
 impl ProxySummary {
     fn from_catalog_entry(entry: &NodeService) -> Option<Self> {
-        if entry.kind != ServiceKind::ConnectProxy {
+        if entry.kind != ServiceKind::ConnectProxy || entry.aliased_identity().is_some() {
             return None;
         }
         let settings = PodSettings::of(entry).unwrap_or_default();
@@ -158,6 +158,7 @@ impl ProxySummary {
             endpoint: EndpointProxy {
                 service: entry.proxy.destination_service_name.clone(),
                 former_service: String::new(),
+                selected_by: settings.selected_by.into_keys().collect(),
                 address: entry.address.parse().ok()?,
                 port: entry.port,
                 default_port: entry.proxy.local_service_port,

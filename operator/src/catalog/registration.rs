@@ -3,15 +3,16 @@
 //! IDs, metadata keys, node names and check fields match Consul on Kubernetes, so that its tools
 //! work. Only `managed-by` and `k8s-cluster` are specific to lictor. Each service of a pod has one
 //! instance and one proxy, each with a readiness check. An identity-only pod has only the proxy
-//! ([`identity`]). A gateway pod has only an instance ([`gateway`], [`chart_gateway`]). Finished pods
-//! and pods without an IP address are not registered.
+//! ([`Role`]). Services with other names add aliases ([`selection`]). A gateway pod has only an
+//! instance ([`gateway`], [`chart_gateway`]). Finished pods and pods without an IP address are not
+//! registered.
 //!
 //! INVARIANT: an invalid edit of a running pod never takes it out of service. The pod keeps its
 //! registration for as long as it may use the name.
 
 mod chart_gateway;
 mod gateway;
-mod identity;
+mod selection;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +24,7 @@ use lictor_api::{
     contract::{
         ANNOTATION_PORTS, ANNOTATION_SERVICE, ANNOTATION_SERVICES, ANNOTATION_UPSTREAMS,
         META_K8S_CLUSTER, META_K8S_NAMESPACE, META_K8S_SERVICE_NAME, META_MANAGED_BY,
-        META_POD_NAME, META_POD_UID, OPERATOR, POD_PROXY_PORT, REDIRECTED_PORT,
+        META_POD_IDENTITY, META_POD_NAME, META_POD_UID, OPERATOR, POD_PROXY_PORT, REDIRECTED_PORT,
         SIDECAR_PROXY_SUFFIX,
     },
     names::fold,
@@ -43,15 +44,13 @@ use lictor_operator_base::{
         POD_NAME_VARIABLE, PROXY_CONFIG, SERVICE_META, SERVICE_PORT, SERVICE_TAGS,
         VIRTUAL_NODE_SUFFIX, WAN_ADDRESS_TAG,
     },
+    identity::{PodIdentity, Role},
     pod,
     protocols::{self, ServiceProtocols},
 };
 
-use self::{
-    chart_gateway::ChartGateway,
-    identity::{PodIdentity, Role},
-    settings::pod_settings,
-};
+pub use self::selection::Transitions;
+use self::{chart_gateway::ChartGateway, selection::OtherServices, settings::pod_settings};
 use crate::catalog::plan::{
     DesiredInstances, Instance, identity_only_check, readiness, virtual_node,
 };
@@ -106,6 +105,9 @@ pub struct PodContext<'a> {
     /// Whether the servers support routes. Older servers issue no certificate to a proxy without an
     /// instance.
     pub supports_routes: bool,
+    /// Whether the servers know aliases, and the rules of selecting Services.
+    pub supports_selection: bool,
+    pub transitions: Transitions<'a>,
     /// `None` until the config entries have been read.
     pub protocols: Option<&'a ServiceProtocols>,
 }
@@ -189,11 +191,14 @@ fn sidecar_state(
         context.registered_proxies,
         context.services,
         context.naming,
+        owners,
     );
     desired.has_kept_name = identity.has_kept_name(owners);
     let names = &identity.names;
     let mut notice = |reason, note| desired.notices.push(Notice::about_pod(pod, reason, note));
     pod_warnings(pod, &identity, owners).for_each(|(reason, note)| notice(reason, note));
+    let others = OtherServices::find(pod, names, &identity.selecting, context, owners);
+    let with_lingering = [context.services, context.transitions.lingering].concat();
     let mut instances = Vec::new();
     for (at, (name, public_port)) in names.iter().zip(POD_PROXY_PORT..).enumerate() {
         if !name.ambiguous.is_empty() {
@@ -208,9 +213,9 @@ fn sidecar_state(
         };
         let has_annotated_ports =
             names.len() > 1 || annotations::get(pod.annotations(), SERVICE_PORT).is_some();
-        let (role, ports) = match ports(pod, names, at, &identity.selecting, context) {
+        let (role, ports) = match ports(pod, names, at, &identity.naming_services, context) {
             Some(ports) if has_annotated_ports || identity.is_called(name, role) => (role, ports),
-            Some(_) => (Role::IdentityOnly, registered_default_port(context)),
+            Some(_) => (Role::IdentityOnly, identity_only_port(&others, context)),
             None if has_annotated_ports => {
                 notice("NoPort", missing_port_message(name));
                 continue;
@@ -221,7 +226,7 @@ fn sidecar_state(
                 if !pod::belongs_to_job(pod) && pod::ports(pod).next().is_some() {
                     notice("NoPort", missing_port_message(name));
                 }
-                (Role::IdentityOnly, registered_default_port(context))
+                (Role::IdentityOnly, identity_only_port(&others, context))
             }
         };
         if !has_annotated_ports && role == Role::Instance {
@@ -229,8 +234,9 @@ fn sidecar_state(
             warning.into_iter().for_each(|it| notice("AmbiguousPort", it));
         }
         owners.entry(fold(&name.service).into_owned()).or_insert_with(|| namespace.clone());
-        let settings = pod_settings(pod, context.services, context.zone, at, names.len());
-        let service = PodService { name, role, ports, public_port, settings };
+        let settings = pod_settings(pod, &with_lingering, context.zone, at, names.len());
+        let service = PodService { name, role, ports, public_port, settings, others: &others };
+        let context = PodContext { services: &with_lingering, ..context };
         instances.extend(place.instances(pod, service, context));
         desired.services.push(name.service.clone());
     }
@@ -348,6 +354,12 @@ fn pod_warnings(
         .map(|note| ("InvalidAnnotation", note))
         .chain(unknown_namespace_warning(pod, owners).map(|note| ("UnknownNamespace", note)))
         .chain(identity.rename_warning(owners).map(|note| ("ServiceNameChanges", note)))
+        .chain(stand_in_warning(identity).map(|note| ("ServiceNameTaken", note)))
+}
+
+fn stand_in_warning(identity: &PodIdentity<'_>) -> Option<String> {
+    let (refusal, name) = (identity.refusal.as_ref()?, identity.names.first()?);
+    Some(format!("{refusal}; meanwhile this pod has the name {:?}", name.service))
 }
 
 /// Returns warnings about annotations that were edited after the pod was created. The webhook
@@ -472,6 +484,15 @@ fn registered_default_port(context: PodContext<'_>) -> Vec<ServicePort> {
     port.into_iter().collect()
 }
 
+/// Returns the default port of a pod that is no instance of its own service.
+fn identity_only_port(others: &OtherServices<'_>, context: PodContext<'_>) -> Vec<ServicePort> {
+    let registered = registered_default_port(context);
+    match others.default_port(registered.first().map(|port| port.port)) {
+        Some(port) => vec![ServicePort { port, default: true, ..ServicePort::default() }],
+        None => registered,
+    }
+}
+
 /// The inputs for registering one of a pod's services and its proxy in the catalog.
 struct PodService<'a> {
     name: &'a Name,
@@ -481,6 +502,7 @@ struct PodService<'a> {
     /// The proxy's inbound mTLS port.
     public_port: u16,
     settings: PodSettings,
+    others: &'a OtherServices<'a>,
 }
 
 /// The node, address and health of a running pod.
@@ -545,7 +567,7 @@ impl Placement {
         service: PodService<'_>,
         context: PodContext<'_>,
     ) -> Vec<Instance> {
-        let PodService { name, role, ports, public_port, settings } = service;
+        let PodService { name, role, ports, public_port, mut settings, others } = service;
         let (namespace, pod_name) = (pod.namespace().unwrap_or_default(), pod.name_any());
         let tags = annotations::get(pod.annotations(), SERVICE_TAGS).unwrap_or_default();
         let port = ports.iter().find(|port| port.default).map_or(0, |port| port.port);
@@ -577,13 +599,14 @@ impl Placement {
             },
             ..service.clone()
         };
+        others.add_to(&mut settings, public_port == POD_PROXY_PORT, port);
         proxy.proxy.config.insert(POD_SETTINGS_KEY.to_owned(), settings.to_value());
         let mut declared = protocols::declared_protocols(pod, context.services);
         declared.0.retain(|port, _| settings.service_ports.binary_search(port).is_ok());
         if !declared.0.is_empty() {
             proxy.proxy.config.insert(PORT_PROTOCOLS_KEY.to_owned(), declared.to_value());
         }
-        let instance = |service: NodeService| {
+        let instance = |service: NodeService, role: Role| {
             let pod = (namespace.as_str(), pod_name.as_str());
             let check = match role {
                 Role::Instance => readiness(pod, &self.node, &service.id, self.status),
@@ -591,11 +614,15 @@ impl Placement {
             };
             Instance { service, check }
         };
-        if role == Role::IdentityOnly && context.supports_routes {
+        let aliases = others.aliases(&service, &proxy).into_iter();
+        let own = if role == Role::IdentityOnly && context.supports_routes {
             proxy.proxy.destination_service_id.clear();
-            return vec![instance(proxy)];
-        }
-        vec![instance(service), instance(proxy)]
+            vec![proxy]
+        } else {
+            vec![service, proxy]
+        };
+        let own = own.into_iter().map(|service| instance(service, role));
+        own.chain(aliases.map(|alias| instance(alias, Role::Instance))).collect()
     }
 }
 
@@ -634,10 +661,11 @@ fn instance_meta(
 ) -> BTreeMap<String, String> {
     let pod_name = pod.name_any();
     let given = annotations::starting_with(pod.annotations(), SERVICE_META);
-    let given = given.into_iter().map(|(key, value)| {
-        let value = if value == POD_NAME_VARIABLE { &pod_name } else { value };
-        (key.to_owned(), value.to_owned())
-    });
+    let given =
+        given.into_iter().filter(|(key, _)| *key != META_POD_IDENTITY).map(|(key, value)| {
+            let value = if value == POD_NAME_VARIABLE { &pod_name } else { value };
+            (key.to_owned(), value.to_owned())
+        });
     let named = ports.iter().filter(|_| ports.len() > 1);
     let named = named.map(|port| (format!("port-{}", port.name), port.port.to_string()));
     let namespace = pod.namespace().unwrap_or_default();

@@ -89,6 +89,16 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
         "controllers.pods.protocols",
         copy_to_view(context.protocols.subscribe(), Arc::clone(&shared), View::set_protocols),
     );
+    // The first reconciliation would otherwise remove the aliases.
+    shared.view.lock().set_feature_level(*context.feature_level.borrow());
+    tasks.spawn_until_shutdown(
+        "controllers.pods.level",
+        copy_to_view(
+            context.feature_level.subscribe(),
+            Arc::clone(&shared),
+            View::set_feature_level,
+        ),
+    );
     let (is_current, current) = watch::channel(false);
     let (addresses, wanted) = watch::channel(WantedAddresses::default());
     tasks.spawn_until_shutdown(
@@ -222,6 +232,7 @@ async fn run<S: Servers>(
         }
         histogram!(RECONCILE_DURATION).record(started.elapsed());
         if let Some(pods) = registrar.mesh_pods() {
+            routes.set_supports_protocols(shared.view.lock().supports_selection());
             routes.set_mesh_pods(pods);
         }
         if registrar.has_more {

@@ -5,7 +5,7 @@
 //! compact  reduces Kubernetes objects to the fields of a route
 //! view     caches those objects and the mesh pods, and tracks which Services changed
 //! join     builds the route of one Service
-//! holds    delays a route until its new pods have their name
+//! holds    delays a route until its new pods have the Service's rules
 //! changes  compares routes and groups the differences into requests
 //! writer   sends the requests
 //! bypass   tracks the pods that ignore the HTTPRoutes of Services
@@ -153,6 +153,10 @@ impl RouteControllerHandle {
         self.lock_inputs().mesh_services_of(service)
     }
 
+    pub(super) fn set_supports_protocols(&self, is_supported: bool) {
+        self.update_inputs(|view| view.set_supports_protocols(is_supported));
+    }
+
     pub(super) fn set_mesh_pods(&self, pods: MeshPods) {
         self.update_inputs(|view| view.set_mesh_pods(pods));
     }
@@ -252,10 +256,12 @@ async fn reconcile_routes<S: Servers>(
             }
             is_changed
         });
-        (desired, inputs.backend_revision)
+        (desired, inputs.complete_backend_revision())
     };
     writer.write_routes(desired).await?;
-    handle.stored_revision.send_replace(revision);
+    if let Some(revision) = revision {
+        handle.stored_revision.send_replace(revision);
+    }
     if let Some(former) = config.former_cluster.as_deref().filter(|_| handle.has_former_routes()) {
         writer::remove_cluster_routes(servers, former).await?;
         handle.has_former_routes.store(false, Ordering::Relaxed);

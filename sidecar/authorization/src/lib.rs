@@ -56,11 +56,16 @@ pub struct Caller {
     pub address: SocketAddr,
     pub local_address: SocketAddr,
     pub local_id: SpiffeId,
+    /// The requested port of the application. `None` is the default port.
+    pub port: Option<u16>,
+    /// Whether the intentions allowed some requests when the connection was opened.
+    pub was_admitted: bool,
 }
 
 impl Caller {
     pub fn source(&self) -> Source<'_> {
-        Source::new(&self.id, self.is_peered, self.holder)
+        let source = Source::new(&self.id, self.is_peered, self.holder).at_port(self.port);
+        if self.was_admitted { source.admitted() } else { source }
     }
 }
 
@@ -124,6 +129,8 @@ struct CompiledChecks {
     policy: Arc<Policy>,
     proxy: Option<Arc<v1::Proxy>>,
     normalization: v1::RequestNormalization,
+    /// Whether the service is TCP, and only some ports declare HTTP.
+    is_lenient: bool,
     jwt_providers: JwtProviders,
     rate_limits: Arc<RateLimits>,
     external_services: ExternalServices,
@@ -143,7 +150,10 @@ impl<C: ConfigSource> Authorizer<C> {
         body: &impl BodySource,
     ) -> Result<Admission, Box<Refusal>> {
         let checks = self.current_checks().ok_or_else(|| Refusal::standard(not_ready()))?;
-        normalize_request(request, &checks.normalization).map_err(normalization_refusal)?;
+        // No rule reads the path of a caller that could also send any bytes.
+        if !(checks.is_lenient && checks.policy.admit(caller.source()).is_ok()) {
+            normalize_request(request, &checks.normalization).map_err(normalization_refusal)?;
+        }
         // A permission can match a payload header, so a forged one must be gone by then.
         checks.jwt_providers.remove_payload_headers(&mut request.headers);
         let Allowed { verdict, is_unmatched } = checks
@@ -227,7 +237,9 @@ impl CompiledChecks {
         previous: Option<&Self>,
         connector: &Connector,
     ) -> Self {
-        let inbound = proxy.as_ref().and_then(|proxy| proxy.inbound_http.as_ref());
+        let lenient = proxy.as_ref().and_then(|proxy| proxy.lenient_http.as_ref());
+        let inbound = proxy.as_ref().and_then(|proxy| proxy.inbound_http.as_ref()).or(lenient);
+        let is_lenient = lenient.is_some();
         let normalization = inbound.and_then(|inbound| inbound.normalization).unwrap_or_default();
         let jwt_providers = JwtProviders::new(
             policy.jwt_providers(),
@@ -243,7 +255,15 @@ impl CompiledChecks {
             previous.map(|checks| &checks.external_services),
             connector,
         );
-        Self { policy, proxy, normalization, jwt_providers, rate_limits, external_services }
+        Self {
+            policy,
+            proxy,
+            normalization,
+            is_lenient,
+            jwt_providers,
+            rate_limits,
+            external_services,
+        }
     }
 }
 

@@ -8,6 +8,8 @@
 //! A source names a service in every datacenter of the trust domain. Each peered cluster has its
 //! own intentions, and the local ones never apply to its services.
 //!
+//! A pod's port can have its own list, which includes the intentions of the Services that select it.
+//!
 //! INVARIANT: no intention admits a mesh gateway. It can only vouch for a service of a peered cluster.
 //!
 //! This module is pure. It reports which JWTs a request needs, but does not verify them.
@@ -43,12 +45,35 @@ pub struct Source<'a> {
     peered_domain: Option<&'a str>,
     holder: Option<HolderId>,
     is_mesh_gateway: bool,
+    /// The requested port of the application, or 0 for the default port.
+    port: u16,
+    /// Whether the client's connection was admitted when it was opened.
+    was_admitted: bool,
 }
 
 impl<'a> Source<'a> {
     /// `holder` comes from the client's certificate.
     pub fn local(service: &'a str, holder: Option<HolderId>) -> Self {
-        Self { service, peered_domain: None, holder, is_mesh_gateway: false }
+        Self {
+            service,
+            peered_domain: None,
+            holder,
+            is_mesh_gateway: false,
+            port: 0,
+            was_admitted: false,
+        }
+    }
+
+    /// Returns this source as the client of `port`. `None` is the default port.
+    #[must_use]
+    pub fn at_port(self, port: Option<u16>) -> Self {
+        Self { port: port.unwrap_or_default(), ..self }
+    }
+
+    /// Returns this source as the client of an open connection, which outlives a change of selectors.
+    #[must_use]
+    pub fn admitted(self) -> Self {
+        Self { was_admitted: true, ..self }
     }
 
     pub fn of_certificate(id: &'a SpiffeId, certificate: &Peer) -> Self {
@@ -96,9 +121,17 @@ struct CompiledIntentions {
     /// The intentions as the server sent them.
     received: v1::Intentions,
     local: SourceRules,
+    /// One item for each of `received.ports`.
+    of_ports: Vec<PortRules>,
     /// By trust domain.
     peered: BTreeMap<String, SourceRules>,
     peered_cas: PeeredCas,
+}
+
+/// The rules that replace the local ones on some ports.
+struct PortRules {
+    current: SourceRules,
+    for_open_connections: Option<SourceRules>,
 }
 
 /// The rules for the services of one cluster.
@@ -230,7 +263,14 @@ impl From<v1::Intentions> for Policy {
             let trust_domain = peer.roots.as_ref()?.trust_domain.to_ascii_lowercase();
             Some((trust_domain, SourceRules::compile(&peer.list, peer.default_allow)))
         });
+        let compile = |list: &[v1::Intention]| SourceRules::compile(list, received.default_allow);
+        let of_ports = received.ports.iter().map(|group| PortRules {
+            current: compile(&group.list),
+            for_open_connections: (!group.for_open_connections.is_empty())
+                .then(|| compile(&group.for_open_connections)),
+        });
         let intentions = Arc::new(CompiledIntentions {
+            of_ports: of_ports.collect(),
             local: SourceRules::compile(&received.list, received.default_allow),
             peered: peered.collect(),
             peered_cas: received.peers.iter().flat_map(|peer| &peer.roots).collect(),
@@ -247,8 +287,21 @@ impl CompiledIntentions {
         if source.is_mesh_gateway {
             return &NO_CALLER;
         }
-        let rules = source.peered_domain.map_or(Some(&self.local), |it| self.peered.get(it));
-        rules.map_or(&NOT_EXPORTED, |rules| rules.find(source.service))
+        if let Some(domain) = source.peered_domain {
+            return self
+                .peered
+                .get(domain)
+                .map_or(&NOT_EXPORTED, |rules| rules.find(source.service));
+        }
+        let mut groups = self.received.ports.iter().zip(&self.of_ports);
+        let Some((_, rules)) = groups.find(|(group, _)| group.ports.contains(&source.port.into()))
+        else {
+            return self.local.find(source.service);
+        };
+        match (rules.current.find(source.service), &rules.for_open_connections) {
+            (Rule::Deny(_), Some(former)) if source.was_admitted => former.find(source.service),
+            (rule, _) => rule,
+        }
     }
 }
 

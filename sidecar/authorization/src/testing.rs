@@ -65,6 +65,8 @@ impl BodySource for TestBody {
 /// Returns a caller of the service `web`.
 pub(crate) fn caller() -> Caller {
     Caller {
+        port: None,
+        was_admitted: false,
         id: SpiffeId::service("td.consul", "dc1", "web"),
         is_peered: false,
         holder: None,

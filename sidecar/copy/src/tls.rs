@@ -202,6 +202,22 @@ impl TlsStream {
             && peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
+    /// Waits for the peer's next bytes, and returns them without consuming them. They are empty at
+    /// the end of the stream.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the bytes stay in the stream.
+    pub async fn peek(&mut self) -> io::Result<&[u8]> {
+        if self.plaintext.is_empty() {
+            // A read without room keeps the whole record.
+            std::future::poll_fn(|cx| {
+                Pin::new(&mut *self).poll_read(cx, &mut ReadBuf::new(&mut []))
+            })
+            .await?;
+        }
+        Ok(&self.plaintext)
+    }
+
     /// Polls for a connection failure while the stream is half-closed, that is, the peer has
     /// finished sending but this side has not. Any data or close from the peer then counts as a
     /// failure.

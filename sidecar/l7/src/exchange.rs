@@ -20,7 +20,7 @@ use crate::{
     broken_body::BrokenBody,
     deadlines::Deadlines,
     grpc,
-    headers::{has_other_transfer_coding, is_websocket, mark_websocket, remove_hop_by_hop_headers},
+    headers::{has_other_transfer_coding, is_websocket, mark_upgrade, remove_hop_by_hop_headers},
     http2::send::StallingBody,
     incoming::{IncomingBody, SMALL_BODY_BYTES},
     limits::RequestPermit,
@@ -47,8 +47,17 @@ pub struct Exchange<R> {
     is_http2: bool,
     is_grpc: bool,
     is_head: bool,
-    is_websocket: bool,
+    /// The protocol to which the request asks to switch.
+    upgrade: Upgrade,
     admission: Admission,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Upgrade {
+    None,
+    WebSocket,
+    /// Only on a lenient port.
+    Other,
 }
 
 /// When a request can be refused for lack of memory.
@@ -119,7 +128,11 @@ impl<R: RequestRecord> Exchange<R> {
             is_http2: head.version == Version::HTTP_2,
             is_grpc: grpc::is_grpc(&head.headers),
             is_head: head.method == Method::HEAD,
-            is_websocket: is_websocket(&head.headers),
+            upgrade: match head.headers.contains_key(header::UPGRADE) {
+                true if is_websocket(&head.headers) => Upgrade::WebSocket,
+                true => Upgrade::Other,
+                false => Upgrade::None,
+            },
             running,
         })
     }
@@ -131,7 +144,7 @@ impl<R: RequestRecord> Exchange<R> {
     /// Fails if slow readers leave no memory for the request.
     pub fn admit(&self) -> Result<(), Outcome> {
         match self.admission {
-            Admission::Download if !self.is_websocket => Ok(()),
+            Admission::Download if !self.is_upgrade() => Ok(()),
             Admission::Download | Admission::Upload => self.admit_transfer(),
             Admission::Small => Ok(self.session().group.admit(Work::Request)?),
         }
@@ -150,9 +163,22 @@ impl<R: RequestRecord> Exchange<R> {
         self.running.number == 0
     }
 
-    /// Returns whether the request asks for a WebSocket, which always uses HTTP/1.1.
-    pub fn is_websocket(&self) -> bool {
-        self.is_websocket
+    /// Returns whether the request asks for another protocol, and so always uses HTTP/1.1.
+    pub fn is_upgrade(&self) -> bool {
+        self.upgrade != Upgrade::None
+    }
+
+    /// Returns whether the request asks for a protocol other than WebSocket. That protocol could
+    /// carry further requests, which no rule would see.
+    pub fn opens_tunnel(&self) -> bool {
+        self.upgrade == Upgrade::Other
+    }
+
+    /// Ignores the request's offer to switch protocols (RFC 9110, section 7.8).
+    pub fn decline_upgrade(&mut self, head: &mut Parts) {
+        head.headers.remove(header::UPGRADE);
+        head.headers.remove(header::CONNECTION);
+        self.upgrade = Upgrade::None;
     }
 
     /// Answers the request in this proxy, with `response` or else with the standard response.
@@ -213,7 +239,11 @@ impl<R: RequestRecord> Exchange<R> {
         {
             return self.reject(refusal, None);
         }
-        let switches_to_websocket = self.is_websocket && is_websocket(&head.headers);
+        let protocol = match self.upgrade {
+            Upgrade::WebSocket if !is_websocket(&head.headers) => None,
+            Upgrade::WebSocket | Upgrade::Other => head.headers.get(header::UPGRADE).cloned(),
+            Upgrade::None => None,
+        };
         remove_hop_by_hop_headers(&mut head.headers);
         // An HTTP/1.0 application must not downgrade the client's connection.
         head.version = Version::HTTP_11;
@@ -222,12 +252,11 @@ impl<R: RequestRecord> Exchange<R> {
         self.record_upload();
         self.deadlines.note_response_data();
         let content = if head.status == StatusCode::SWITCHING_PROTOCOLS {
-            let Some((socket, unread)) = body.into_upgraded().filter(|_| switches_to_websocket)
-            else {
+            let Some(((socket, unread), protocol)) = body.into_upgraded().zip(protocol) else {
                 let reason = "the destination switched to a protocol that was not requested";
                 return self.reject(Outcome::because(Class::UpstreamReset, reason), None);
             };
-            mark_websocket(&mut head.headers);
+            mark_upgrade(&mut head.headers, protocol);
             let idle_timeout = self.deadlines.idle_timeout();
             let revocation = self.deadlines.revocation.take();
             let tunnel = Tunnel { socket, unread, idle_timeout, revocation };

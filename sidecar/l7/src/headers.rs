@@ -24,6 +24,7 @@ pub const VOUCHED_CALLER: HeaderName =
     HeaderName::from_static(lictor_api::types::peering::CALLER_HEADER);
 pub const REASON: HeaderName = HeaderName::from_static(lictor_api::mesh::REASON_HEADER);
 pub const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const WEBSOCKET: HeaderValue = HeaderValue::from_static("websocket");
 
 /// Headers that apply to one connection (RFC 9110, section 7.6.1).
 fn is_hop_by_hop(name: &HeaderName) -> bool {
@@ -44,8 +45,13 @@ fn is_reserved(name: &HeaderName) -> bool {
 }
 
 /// Validates a request and brings it into the common form. `default_host` is used for an HTTP/1.0
-/// request without a `host` header. A WebSocket request keeps its `upgrade` header.
-pub(crate) fn prepare_request(head: &mut Parts, default_host: &str) -> Result<(), Outcome> {
+/// request without a `host` header. A WebSocket request keeps its `upgrade` header, and with
+/// `is_lenient` so does a request for another protocol.
+pub(crate) fn prepare_request(
+    head: &mut Parts,
+    default_host: &str,
+    is_lenient: bool,
+) -> Result<(), Outcome> {
     if head.method == Method::CONNECT {
         return Err(Outcome::because(Class::Unsupported, "the method CONNECT is not supported"));
     }
@@ -59,7 +65,7 @@ pub(crate) fn prepare_request(head: &mut Parts, default_host: &str) -> Result<()
         join_cookies(headers);
     }
     if headers.keys().any(|name| is_hop_by_hop(name) || is_reserved(name)) {
-        remove_client_headers(headers, head.version)?;
+        remove_client_headers(headers, head.version, is_lenient)?;
     }
     Ok(())
 }
@@ -95,7 +101,11 @@ fn move_authority_to_host_header(head: &mut Parts, default_host: &str) -> Result
     if host.as_bytes().iter().any(is_invalid) { Err(invalid()) } else { Ok(()) }
 }
 
-fn remove_client_headers(headers: &mut HeaderMap, version: Version) -> Result<(), Outcome> {
+fn remove_client_headers(
+    headers: &mut HeaderMap,
+    version: Version,
+    is_lenient: bool,
+) -> Result<(), Outcome> {
     if has_other_transfer_coding(headers) {
         return Err(bad_request("the only supported Transfer-Encoding is chunked"));
     }
@@ -104,14 +114,21 @@ fn remove_client_headers(headers: &mut HeaderMap, version: Version) -> Result<()
     let accepts_trailers = lists(&header::TE, b"trailers");
     let wants_upgrade = version == Version::HTTP_11 && lists(&header::CONNECTION, b"upgrade");
     // Any other offer is ignored (RFC 9110, section 7.8). A tunnel could carry unchecked requests.
-    let is_websocket = wants_upgrade && lists(&header::UPGRADE, b"websocket");
+    // Java's client offers `h2c` with every request, and works without it.
+    let upgrade = match wants_upgrade {
+        true if lists(&header::UPGRADE, b"websocket") => Some(WEBSOCKET),
+        true if is_lenient && !lists(&header::UPGRADE, b"h2c") => {
+            headers.get(header::UPGRADE).cloned()
+        }
+        _ => None,
+    };
     remove_hop_by_hop_headers(headers);
     remove_matching(headers, is_reserved);
     if accepts_trailers {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }
-    if is_websocket {
-        mark_websocket(headers);
+    if let Some(protocol) = upgrade {
+        mark_upgrade(headers, protocol);
     }
     Ok(())
 }
@@ -147,9 +164,9 @@ pub(crate) fn encode_last_chunk(trailers: &HeaderMap) -> Vec<u8> {
     text
 }
 
-pub(crate) fn mark_websocket(headers: &mut HeaderMap) {
+pub(crate) fn mark_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    headers.insert(header::UPGRADE, protocol);
 }
 
 /// Returns whether a request in the common form, or a 101 response, switches to WebSocket.

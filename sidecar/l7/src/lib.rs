@@ -14,6 +14,7 @@
 mod broken_body;
 mod buffers;
 pub mod deadlines;
+pub mod detect;
 pub mod exchange;
 pub mod framing;
 pub mod grpc;

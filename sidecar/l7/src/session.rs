@@ -32,6 +32,9 @@ pub struct Session {
     pub side: Side,
     /// Whether the client is outside the mesh, and has connected to a gateway.
     is_public: bool,
+    /// Whether only an `appProtocol` makes the port HTTP. Requests then have wider limits, and may
+    /// upgrade to any protocol.
+    pub is_lenient: bool,
     /// The address that the client connected to.
     pub local_address: SocketAddr,
     pub group: Group,
@@ -99,7 +102,7 @@ pub(crate) struct Http1State {
     tunnel: Option<Box<Tunnel>>,
 }
 
-/// The destination of a connection that has switched to WebSocket.
+/// The destination of a connection that has switched to another protocol.
 pub(crate) struct Tunnel {
     pub(crate) socket: Socket,
     /// The bytes that were already read from the socket.
@@ -124,24 +127,30 @@ pub(crate) struct OpenUpload {
 
 impl Session {
     pub fn new(side: Side, local_address: SocketAddr, group: Group) -> Arc<Self> {
-        Self::with_audience(side, false, local_address, group)
+        Self::with_leniency(side, false, local_address, group)
+    }
+
+    /// Like [`Self::new`]. See [`Self::is_lenient`].
+    pub fn with_leniency(
+        side: Side,
+        is_lenient: bool,
+        local_address: SocketAddr,
+        group: Group,
+    ) -> Arc<Self> {
+        Arc::new(Self { is_lenient, ..Self::with_audience(side, false, local_address, group) })
     }
 
     /// Returns the session of a gateway's client. Error responses then reveal nothing about the
     /// mesh, and the handler must set `x-forwarded-proto`.
     pub fn public(local_address: SocketAddr, group: Group) -> Arc<Self> {
-        Self::with_audience(Side::Outbound, true, local_address, group)
+        Arc::new(Self::with_audience(Side::Outbound, true, local_address, group))
     }
 
-    fn with_audience(
-        side: Side,
-        is_public: bool,
-        local_address: SocketAddr,
-        group: Group,
-    ) -> Arc<Self> {
-        Arc::new(Self {
+    fn with_audience(side: Side, is_public: bool, local_address: SocketAddr, group: Group) -> Self {
+        Self {
             side,
             is_public,
+            is_lenient: false,
             canceled_requests: AtomicU64::new(0),
             is_http2: AtomicBool::new(false),
             local_address,
@@ -156,7 +165,7 @@ impl Session {
             is_retired: AtomicBool::new(false),
             close_requested: Notify::new(),
             http1: Mutex::default(),
-        })
+        }
     }
 
     pub(crate) fn role(&self) -> Role {

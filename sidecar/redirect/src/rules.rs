@@ -17,7 +17,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
 };
 
-use lictor_api::{contract::RULES_CHECK_ADDRESS, network::Network};
+use lictor_api::{contract::RULES_CHECK_ADDRESS, network::Network, pod_rules::NetworkPort};
 use netlink_bindings::{
     consts::{NLM_F_ACK, NLM_F_CREATE},
     nftables::{CmpOps, MetaKeys, PushTableAttrs},
@@ -26,7 +26,7 @@ use nix::{errno::Errno, ifaddrs::getifaddrs, libc};
 
 use self::nftables::{
     NetlinkBatch, RuleExpression, TABLE_NAME, accept_verdict, dnat, match_meta, match_network,
-    match_port, reject_with_tcp_reset, send_netlink_batch,
+    match_port, match_source_network, reject_with_tcp_reset, send_netlink_batch,
 };
 
 const OUTGOING_CHAIN: &CStr = c"outgoing";
@@ -51,6 +51,8 @@ pub struct Rules {
     pub excluded_networks: Vec<Network>,
     /// The ports that accept inbound connections. If empty, all ports do.
     pub open_ports: Vec<u16>,
+    /// Further ports that accept inbound connections, each from one network.
+    pub network_ports: Vec<NetworkPort>,
     /// The port to which inbound connections to all other ports are redirected. They are refused
     /// while nothing listens on it. With `None`, they are always refused.
     pub plaintext_port: Option<u16>,
@@ -201,6 +203,7 @@ impl Rules {
         for port in &self.open_ports {
             batch.add_rule(PLAINTEXT_CHAIN, &[match_port(*port), accept_verdict()]);
         }
+        self.accept_listed_networks(batch, PLAINTEXT_CHAIN);
         for address in own_addresses {
             let is_there = match_address(*address);
             batch.add_rule(PLAINTEXT_CHAIN, &[is_there, dnat((*address, plaintext_port).into())]);
@@ -214,7 +217,16 @@ impl Rules {
         for port in self.open_ports.iter().chain(&self.plaintext_port) {
             batch.add_rule(INCOMING_CHAIN, &[match_port(*port), accept_verdict()]);
         }
+        self.accept_listed_networks(batch, INCOMING_CHAIN);
         batch.add_rule(INCOMING_CHAIN, &[reject_with_tcp_reset()]);
+    }
+
+    fn accept_listed_networks(&self, batch: &mut NetlinkBatch, chain: &CStr) {
+        for NetworkPort { port, network } in &self.network_ports {
+            let (address, bits) = network.parts();
+            let is_listed = match_source_network(address, bits);
+            batch.add_rule(chain, &[match_port(*port), is_listed, accept_verdict()]);
+        }
     }
 }
 

@@ -379,6 +379,7 @@ pub(super) fn request(
         supports_access_policies: true,
         supports_gateway_tls: true,
         supports_peering: true,
+        supports_port_rules: true,
         key_directories: config.key_directories.to_vec(),
         allows_no_identity: matches!(config.subject, Subject::OptionalService(_)),
     }

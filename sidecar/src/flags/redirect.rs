@@ -8,6 +8,7 @@ use clap::Args;
 use lictor_api::{
     contract::{ENV_PLAINTEXT_PORT, REDIRECTED_PORT},
     network::Network,
+    pod_rules::NetworkPort,
 };
 use lictor_redirect::Rules;
 
@@ -38,6 +39,9 @@ pub(crate) struct RedirectFlags {
     #[arg(long, value_name = "PORT", value_delimiter = ',',
         value_parser = integer_in_range::<u16>(0..=MAX_PORT_NUMBER))]
     open_inbound_port: Vec<u16>,
+    /// Ports that accept inbound connections from one network, such as 8443=10.0.0.0/16
+    #[arg(long, value_name = "PORT=CIDR", value_delimiter = ',', requires = "open_inbound_port")]
+    open_to_network: Vec<NetworkPort>,
     /// Port to which inbound connections to all other ports are redirected; the sidecar listens on
     /// it in permissive mode [default: these connections are refused]
     #[arg(long, env = ENV_PLAINTEXT_PORT, value_name = "PORT", requires = "open_inbound_port",
@@ -54,6 +58,7 @@ impl RedirectFlags {
             excluded_ports: self.exclude_outbound_port.clone(),
             excluded_networks: self.exclude_outbound_cidr.clone(),
             open_ports: self.open_inbound_port.clone(),
+            network_ports: self.open_to_network.clone(),
             plaintext_port: self.plaintext_port,
             resolver: None,
         };

@@ -105,13 +105,14 @@ impl Application {
         proxy: &v1::Proxy,
         port: Option<u16>,
     ) -> Option<v1::Protocol> {
-        let of_service = proxy.inbound_http.as_ref()?.protocol();
+        proxy.inbound_http.as_ref().or(proxy.lenient_http.as_ref())?;
+        let of_service = proxy.inbound_http.as_ref().map(v1::InboundHttp::protocol);
         let default_port = self.default_port(proxy);
         let port = port.unwrap_or(default_port);
         let mut declared = proxy.pod.iter().flat_map(|pod| &pod.port_protocols);
         match declared.find(|it| it.port == u32::from(port)) {
             Some(declared) => Some(declared.protocol()).filter(|it| *it != v1::Protocol::Tcp),
-            None => (port == default_port).then_some(of_service),
+            None => of_service.filter(|_| port == default_port),
         }
     }
 

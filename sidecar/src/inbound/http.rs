@@ -26,7 +26,11 @@ use lictor_sidecar_net::{
     tls::{Alpn, certs::Identity, peer::Peer},
 };
 use lictor_sidecar_telemetry::{access_log::Record, requests::RequestSource, traffic::SeriesHint};
-use tokio::time::{sleep, timeout};
+use parking_lot::Mutex;
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
 
 use super::{
     AuthenticatedClient, Inbound,
@@ -47,13 +51,19 @@ const UNROUTED_LIFETIME: Duration = Duration::from_secs(2);
 const RETIRED_EXPORT_GRACE: Duration = Duration::from_secs(30);
 
 impl Inbound {
-    /// Serves the requests of a client's stream until it ends.
+    /// Serves the requests of a client's stream until it ends. `connected` is a connection to the
+    /// application, if the stream was already confirmed as TCP.
     pub(super) async fn proxy_http(
         self: &Arc<Self>,
         client: &mut AuthenticatedClient,
         record: &mut Record,
+        connected: Option<Box<TcpStream>>,
     ) -> Result<(), Outcome> {
-        let caller = client.describe(record);
+        let mut caller = client.describe(record);
+        caller.was_admitted =
+            admit_requests(self.state.policy.borrow().as_deref(), &caller).is_ok();
+        let is_lenient = self.proxy_settings().lenient_http.is_some();
+        let is_confirmed = connected.is_some();
         let counted = self.admit_connection(lictor_copy::Work::Request);
         let source = RequestSource {
             identity: Some(client.id.clone()),
@@ -72,14 +82,21 @@ impl Inbound {
             was_http2: client.alpn == Some(Alpn::Http2),
             is_over_limit: counted.is_err(),
             has_expired: AtomicBool::new(false),
+            unused_connection: connected
+                .map(|stream| Box::new(Mutex::new(Some((*stream, record.dst_addr))))),
         });
-        if client.opened.is_some() {
+        if client.opened.is_some() && !is_confirmed {
             self.confirm_http_stream(&requests, counted.is_err()).await?;
             let sent = send_response_frame(&mut client.stream, Answer::Ok).await;
             sent.map_err(|error| Outcome::because(Class::Reset, error))?;
         }
         record.is_pending_call = false;
-        let session = Session::new(Side::Inbound, requests.caller.local_address, self.group);
+        let session = Session::with_leniency(
+            Side::Inbound,
+            is_lenient,
+            requests.caller.local_address,
+            self.group,
+        );
         if requests.is_over_limit {
             session.close();
         }

@@ -9,6 +9,7 @@
 use std::{iter, net::SocketAddr, sync::Arc, time::Duration};
 
 use lictor_copy::bidirectional;
+use lictor_sidecar_authorization::policy::Source;
 use lictor_sidecar_base::outcome::{Class, Outcome};
 use lictor_sidecar_net::listener::{Accepted, original_destination, prepare_accepted, reset};
 use lictor_sidecar_telemetry::access_log::Record;
@@ -49,13 +50,10 @@ fn find_proxy_for_port(first: &State, port: u16) -> Option<&State> {
 impl Inbound {
     /// A new intention moves a caller from plaintext to mTLS. The caller can get that update before
     /// this sidecar, and its working calls must not be denied in between.
-    pub(super) async fn wait_for_new_intention(&self, source: &str) {
+    pub(super) async fn wait_for_new_intention(&self, source: Source<'_>) {
         let mut policy = self.state.policy.subscribe();
-        let admitted = policy.wait_for(|it| {
-            it.as_ref().is_some_and(|it| {
-                it.admit_requests(lictor_sidecar_authorization::policy::Source::local(source, None))
-                    .is_ok()
-            })
+        let admitted = policy.wait_for(|policy| {
+            policy.as_ref().is_some_and(|policy| policy.admit_requests(source).is_ok())
         });
         drop(timeout(INTENTION_WAIT, admitted).await);
     }

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderValue, Response, request::Parts};
+use http::{HeaderValue, Response, Version, request::Parts};
 use lictor_api::{SpiffeId, mesh::v1, peer_name};
 use lictor_l7::{
     deadlines::{Deadlines, RequestTimeouts},
@@ -32,12 +32,13 @@ use lictor_sidecar_authorization::{
 };
 use lictor_sidecar_base::outcome::{Class, Outcome};
 use lictor_sidecar_telemetry::requests::{RequestRecord, RequestSource};
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
 
-use super::{Inbound, backend::Backend};
+use super::{Inbound, application::Connected, backend::Backend};
 use crate::l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest};
 
 /// Timeout for getting an HTTP/2 connection to the application, including its first frame.
@@ -70,6 +71,8 @@ pub(super) struct InboundRequests {
     pub(super) is_over_limit: bool,
     /// Whether the client's certificate has expired since the handshake.
     pub(super) has_expired: AtomicBool,
+    /// The connection to the application that was opened before the client's first request.
+    pub(super) unused_connection: Option<Box<Mutex<Option<Connected>>>>,
 }
 
 /// A failure to connect to the application.
@@ -136,6 +139,7 @@ impl InboundRequests {
             is_vouched: true,
             backend: self.backend.clone(),
             has_expired: AtomicBool::new(self.has_expired.load(Relaxed)),
+            unused_connection: None,
             ..*self
         }))
     }
@@ -218,7 +222,7 @@ impl InboundRequests {
         exchange.admit()?;
         exchange.permit =
             Some(inbound.requests.admit_without_waiting(inbound.limits.max_connections)?);
-        let settings = proxy.inbound_http.as_ref();
+        let settings = proxy.inbound_http.as_ref().or(proxy.lenient_http.as_ref());
         // COMPAT: Consul adds no certificate header for gRPC.
         let omits_certificate = settings.is_some_and(|it| it.omit_client_certificate)
             || self.protocol(proxy) == Some(v1::Protocol::Grpc);
@@ -226,7 +230,10 @@ impl InboundRequests {
             Some(value) => drop(head.headers.insert(CLIENT_CERTIFICATE, value.clone())),
             None => drop(head.headers.remove(CLIENT_CERTIFICATE)),
         }
-        let is_http2 = self.application_speaks_http2(proxy) && !exchange.is_websocket();
+        let is_http2 = match proxy.lenient_http {
+            Some(_) => head.version == Version::HTTP_2,
+            None => self.application_speaks_http2(proxy) && !exchange.is_upgrade(),
+        };
         exchange.deadlines = Deadlines::start(RequestTimeouts {
             total: Duration::from_millis(settings.map_or(0, |it| it.request_timeout_ms)),
             total_setting: "LocalRequestTimeoutMs",
@@ -236,6 +243,9 @@ impl InboundRequests {
             let denied = wait_until_denied(inbound.state.policy.subscribe(), self.caller.clone());
             exchange.deadlines.revocation = Some(Box::pin(denied));
         }
+        if exchange.opens_tunnel() {
+            self.restrict_tunnel(head, exchange);
+        }
         if let Some(backend) = &self.backend {
             let client = self.caller.address.ip();
             return Box::pin(backend.forward(head, exchange, client, is_http2)).await;
@@ -243,6 +253,28 @@ impl InboundRequests {
         let Exchange { record, upload, deadlines, .. } = exchange;
         let sending = pin!(self.send(head, upload, &mut record.telemetry, proxy, is_http2));
         deadlines.limit(upload, sending).await
+    }
+
+    /// Allows a tunnel only for as long as the caller may open TCP connections.
+    fn restrict_tunnel(&self, head: &mut Parts, exchange: &mut Exchange) {
+        let (mut policy, caller) = (self.inbound.state.policy.subscribe(), self.caller.clone());
+        let is_denied = move |policy: &Option<Arc<Policy>>| {
+            policy.as_ref().is_none_or(|policy| policy.admit(caller.source()).is_err())
+        };
+        if is_denied(&policy.borrow()) {
+            return exchange.decline_upgrade(head);
+        }
+        exchange.deadlines.revocation = Some(Box::pin(async move {
+            drop(policy.wait_for(is_denied).await);
+            Outcome::because(Class::Revoked, "an intention now denies the connection")
+        }));
+    }
+
+    /// Returns the connection that was opened before the first request. Its close is then clean.
+    fn take_unused_connection(&self) -> Option<Connected> {
+        let (stream, address) = self.unused_connection.as_ref()?.lock().take()?;
+        drop(socket2::SockRef::from(&stream).set_linger(None));
+        Some((stream, address))
     }
 
     /// Sends a request to the application. Uses another connection if the application had closed
@@ -262,6 +294,7 @@ impl InboundRequests {
                 Some(lease) => lease,
                 None => Box::pin(self.open_connection(proxy, is_http2)).await?,
             };
+            drop(self.take_unused_connection());
             let Some(body) = upload.begin_attempt() else { break };
             record.set_destination(lease.address());
             let error = match lease.send(build_request(head, is_http2, body)?).await {
@@ -287,6 +320,10 @@ impl InboundRequests {
             return backend.check_is_routed();
         }
         let proxy = self.inbound.proxy_settings();
+        // Only the request shows the HTTP version, and a sidecar can repeat it elsewhere.
+        if proxy.lenient_http.is_some() && self.is_lictor_peer {
+            return Ok(());
+        }
         self.open_connection(&proxy, self.application_speaks_http2(&proxy))
             .await
             .map(Lease::release)
@@ -301,6 +338,12 @@ impl InboundRequests {
         let caller = self.caller.address.ip();
         let pool = application.http_pool(proxy, self.port, &self.caller);
         let dial = async {
+            if let Some((stream, address)) = self.take_unused_connection() {
+                return Ok((
+                    Socket::Application(stream),
+                    address.unwrap_or(self.caller.local_address),
+                ));
+            }
             let (stream, address) =
                 application.connect(self.port, caller).await.map_err(DialFailure)?;
             // HTTP marks the end of each message, so an abort needs no reset.

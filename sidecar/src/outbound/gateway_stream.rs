@@ -44,12 +44,12 @@ impl Outbound {
         (record.service, record.is_pending_call) = (self.cluster.service_label(), true);
         let counted = self
             .admit_connection(self.cluster.max_connections())
-            .inspect_err(|refused| self.count_connection(record, None, refused.class))?;
+            .inspect_err(|refused| self.count_connection(record, None, refused.class, &[]))?;
         if let Some(tls) = self.cluster.tls.as_deref().filter(|_| !passes_through) {
             let mut instance = None;
             let connected = self.connect_with_tls(tls, record, &mut instance).await;
             let result = connected.as_ref().map_or_else(|failure| failure.class, |_| Class::Ok);
-            self.count_connection(record, instance.as_ref(), result);
+            self.count_connection(record, instance.as_ref(), result, &[]);
             return Ok((connected?, counted));
         }
         match self.connect_to_instance(None, record, Destination::Any).await {
@@ -57,7 +57,7 @@ impl Outbound {
             Err(NotEstablished::Failed(outcome)) => Err(outcome),
             // Unlike a sidecar, a gateway never falls back to plaintext.
             Err(NotEstablished::NoTargetPorts(..)) => {
-                self.count_connection(record, None, Class::Unsupported);
+                self.count_connection(record, None, Class::Unsupported, &[]);
                 Err(Outcome::because(Class::Unsupported, "the sidecar cannot reach this port"))
             }
         }

@@ -4,6 +4,7 @@ use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 
 use http::request::Parts;
 use lictor_l7::{
+    detect::starts_request,
     server::{ClientStream, Handler, HttpServer},
     session::Session,
 };
@@ -15,7 +16,10 @@ use lictor_sidecar_base::{
 use lictor_sidecar_telemetry::{access_log::Record, requests::RequestSource, traffic::SeriesHint};
 use parking_lot::Mutex;
 use socket2::SockRef;
-use tokio::{net::TcpStream, time::sleep};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
 
 use super::{Outbound, attached::AttachedRoutes, request::RequestContext, router::Router};
 use crate::l7::{Exchange, PendingResponse, TrackedRequest};
@@ -29,11 +33,29 @@ pub(crate) type FindRouter = Box<dyn Fn() -> Option<HttpRoutes> + Send + Sync>;
 /// backends that may be gone.
 const DETACHED_LIFETIME: Duration = Duration::from_secs(2);
 
+/// On a lenient port, a connection that is silent for this long may wait for the server's greeting.
+const FIRST_REQUEST_WAIT: Duration = Duration::from_millis(200);
+/// Enough for a usual request line.
+const PEEKED_BYTES: usize = 256;
+
 #[derive(Debug, Clone)]
 pub(crate) enum HttpRoutes {
     /// The routes of the upstream's discovery chain.
     Chain(Arc<Router>),
     Attached(Arc<AttachedRoutes>),
+}
+
+impl HttpRoutes {
+    pub(super) fn are_lenient(&self) -> bool {
+        matches!(self, Self::Chain(router) if router.routes.are_lenient())
+    }
+}
+
+/// Returns whether the application starts its connection with an ordinary HTTP request.
+pub(super) async fn starts_with_request(application: &TcpStream) -> bool {
+    let mut bytes = [0; PEEKED_BYTES];
+    let peeked = timeout(FIRST_REQUEST_WAIT, application.peek(&mut bytes)).await;
+    matches!(peeked, Ok(Ok(count)) if starts_request(&bytes[..count]))
 }
 
 /// The requests of one connection of the application.
@@ -86,7 +108,8 @@ impl Outbound {
         let state = &self.cluster.state;
         // A Unix socket has no IP address.
         let local_address = application.local_addr().unwrap_or(record.src_addr);
-        let session = Session::new(Side::Outbound, local_address, self.group);
+        let is_lenient = self.routes.borrow().as_ref().is_some_and(HttpRoutes::are_lenient);
+        let session = Session::with_leniency(Side::Outbound, is_lenient, local_address, self.group);
         let server = HttpServer {
             session: &session,
             handler,

@@ -175,7 +175,10 @@ impl HttpCluster {
         exchange.admit()?;
         let keeps_http2 =
             gateway.is_some_and(|it| it.keeps_http2 && head.version == Version::HTTP_2);
-        let is_http2 = (split.is_http2 || keeps_http2) && !exchange.is_websocket();
+        let is_http2 = match route.is_lenient {
+            true => head.version == Version::HTTP_2,
+            false => (split.is_http2 || keeps_http2) && !exchange.is_upgrade(),
+        };
         let (limits, only) = self.admission(is_http2);
         let (mut timeouts, mut retry) = (route.timeouts, route.retry.as_ref());
         if let Some(GatewayRoute { split, .. }) = gateway {

@@ -157,7 +157,7 @@ impl<'a> Selected<'a> {
         exchange: Box<Exchange>,
         context: &RequestContext<'_>,
     ) -> Response<ResponseBody> {
-        if !split.mirrors.is_empty() && !exchange.is_websocket() {
+        if !split.mirrors.is_empty() && !exchange.is_upgrade() {
             self.start_mirrors(split, &find_backend, head, &exchange, context);
         }
         if let Some(status) = split.error_status {

@@ -94,6 +94,18 @@ impl Traffic {
         self.counters.count(&labels.with_linked_service(&self.linked_service), hint, call);
     }
 
+    /// Records that a TCP connection has started with an HTTP request.
+    pub fn note_http(&self, labels: &Labels<&str>) {
+        let mut table = self.counters.calls.lock();
+        let is_first = table.is_empty();
+        let Some(counts) = table.find_or_insert(labels, &SeriesHint::default()) else { return };
+        counts.carries_http = true;
+        drop(table);
+        if is_first {
+            self.counters.first_call.notify_one();
+        }
+    }
+
     /// Returns the waiting calls of a pair.
     pub(crate) fn wait_of(&self, labels: &Labels<&str>, now: Instant) -> Option<Arc<Wait>> {
         self.counters.waits.of(

@@ -87,6 +87,14 @@ async fn check_redirection_rules(
     accept(&open).await;
     let refused = machines.run_remotely(|| connect_as(ROOT_UID, closed_to)).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
+    for (network, is_admitted) in [(there, true), (here, false)] {
+        let listed =
+            format!("{}={network}/{}", closed_to.port(), if here.is_ipv4() { 32 } else { 128 });
+        rules.network_ports = vec![listed.parse().unwrap()];
+        rules.apply().unwrap();
+        let connected = machines.run_remotely(|| connect_as(ROOT_UID, closed_to));
+        assert_eq!(connected.is_ok(), is_admitted, "{listed}");
+    }
     let (mut read, mut write) = accepted.into_split();
     tokio::spawn(async move { tokio::io::copy(&mut read, &mut write).await });
     round_trip(&mut established, b"still there").await;

@@ -188,10 +188,24 @@ impl NodeService {
         }
     }
 
+    /// Returns the name in the pod's certificate if this is an alias: a further registration of a
+    /// pod, under the name of a Kubernetes Service that selects it.
+    pub fn aliased_identity(&self) -> Option<&str> {
+        let identity = self.meta.get(crate::contract::META_POD_IDENTITY)?;
+        self.meta.contains_key(crate::contract::META_POD_UID).then_some(identity.as_str())
+    }
+
+    /// Returns the name in the certificate that mesh clients expect from this instance.
+    pub fn endpoint_identity(&self) -> Option<&str> {
+        self.mesh_destination().map(|destination| self.aliased_identity().unwrap_or(destination))
+    }
+
     /// Returns the service whose certificate this instance presents, if it is a sidecar or a gateway.
+    /// An alias has no process of its own.
     pub fn proxy_identity(&self) -> Option<&str> {
         match self.kind {
             ServiceKind::Typical => None,
+            _ if self.aliased_identity().is_some() => None,
             ServiceKind::ConnectProxy => Some(&self.proxy.destination_service_name),
             _ => Some(&self.service),
         }

@@ -16,6 +16,9 @@ use super::{
 };
 use crate::{contract::META_POD_UID, mesh::v1, names::fold, pod::PodId};
 
+/// The feature level that adds aliases, [`PodSettings::selected_by`], and the selecting Services and
+/// protocols in routes. Older servers would give a pod the certificate of its alias.
+pub const SELECTION_LEVEL: u32 = 18;
 /// The key of [`PodSettings`] in the opaque `Config` of a pod's proxy registration.
 pub const POD_SETTINGS_KEY: &str = "lictor_pod";
 /// The key of [`PortProtocols`] in the opaque `Config` of a pod's proxy registration.
@@ -29,6 +32,9 @@ pub struct ServiceRoute {
     pub name: String,
     /// The mesh service that has this Service's name, or empty if there is none.
     pub mesh_service: String,
+    /// This Service's name in the mesh if some of its pods have another name, or else empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub own_service: String,
     #[serde(rename = "ClusterIPs")]
     pub cluster_ips: Vec<IpAddr>,
     /// External IPs and load balancer IPs, which Kubernetes also routes inside the cluster.
@@ -51,6 +57,9 @@ pub struct ServiceRoute {
 pub struct NamedPort {
     pub name: String,
     pub port: u16,
+    /// The HTTP protocol in the `appProtocol` of a Service's port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<PortProtocol>,
 }
 
 /// Endpoints of one IP family that have the same target ports.
@@ -107,6 +116,9 @@ pub struct EndpointProxy {
     /// it has a new one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub former_service: String,
+    /// The names in [`PodSettings::selected_by`], sorted.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub selected_by: Vec<String>,
     /// The pod's first IP address, on which the proxy listens.
     pub address: IpAddr,
     pub port: u16,
@@ -177,7 +189,17 @@ pub struct PodSettings {
     /// The first and last port of each range in `inbound-port-ranges`. They count as declared.
     #[serde(skip_serializing_if = "is_default")]
     pub port_ranges: Vec<(u16, u16)>,
+    /// The Services that select the pod and have another name. Their intentions also govern their
+    /// target ports.
+    #[serde(skip_serializing_if = "is_default")]
+    pub selected_by: PortsByService,
+    /// Like `selected_by`, for Services that have moved on. They only keep connections open.
+    #[serde(skip_serializing_if = "is_default")]
+    pub formerly_selected_by: PortsByService,
 }
+
+/// The target ports of Kubernetes Services in one pod, by the lowercase mesh name of each Service.
+pub type PortsByService = BTreeMap<String, BTreeSet<u16>>;
 
 /// The protocol of an application port. If Services disagree about a port, the first variant wins,
 /// so that no Service turns off the HTTP rules that another one asks for.
@@ -190,8 +212,7 @@ pub enum PortProtocol {
     Tcp,
 }
 
-/// The protocols that Services declare for the ports of a pod, by port number. They apply only if
-/// the pod's service has an HTTP protocol.
+/// The protocols that Services declare for the ports of a pod, by port number.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortProtocols(pub BTreeMap<u16, PortProtocol>);
 
@@ -245,6 +266,16 @@ impl ServiceRoute {
         self.slices.iter().flat_map(|slice| &slice.endpoints)
     }
 
+    /// Returns whether the route names selecting Services or protocols, which older servers drop.
+    pub fn has_selections(&self) -> bool {
+        !self.own_service.is_empty()
+            || self.ports.iter().any(|port| port.protocol.is_some())
+            || self
+                .endpoints()
+                .flat_map(|endpoint| &endpoint.proxies)
+                .any(|proxy| !proxy.selected_by.is_empty())
+    }
+
     /// Returns the lowercase names of the mesh services that this route leads to. A proxy gets the
     /// route if it may connect to at least one of them.
     pub fn mesh_services(&self) -> BTreeSet<String> {
@@ -275,6 +306,19 @@ impl PodSettings {
     pub fn of(proxy: &NodeService) -> Option<Self> {
         let value = proxy.proxy.config.get(POD_SETTINGS_KEY)?;
         proxy.meta.contains_key(META_POD_UID).then(|| Self::deserialize(value).ok())?
+    }
+
+    /// Like [`Self::of`], but only for a pod that a Service with another name selects. This is cheap
+    /// for all other proxies.
+    pub fn of_selected(proxy: &NodeService) -> Option<Self> {
+        proxy.proxy.config.get(POD_SETTINGS_KEY)?.get("selected_by")?;
+        Self::of(proxy)
+    }
+
+    /// Returns the names in `selected_by` whose Services target `port`.
+    pub fn services_at(&self, port: u16) -> impl Iterator<Item = &str> {
+        let targeting = self.selected_by.iter().filter(move |(_, ports)| ports.contains(&port));
+        targeting.map(|(name, _)| name.as_str())
     }
 
     /// Returns the ports that the rule `declared-ports` allows besides the default port and the
@@ -312,7 +356,7 @@ mod tests {
     use super::*;
 
     fn slice(name: &str, port: u16) -> Arc<EndpointSlice> {
-        let ports = vec![NamedPort { name: String::new(), port }];
+        let ports = vec![NamedPort { port, ..NamedPort::default() }];
         Arc::new(EndpointSlice { name: name.to_owned(), ports, endpoints: Vec::new() })
     }
 

@@ -82,6 +82,9 @@ pub struct TrafficRow {
     /// counted them is then inferred from an address.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_plaintext: bool,
+    /// Whether a connection of a TCP row has started with an HTTP request.
+    #[serde(rename = "CarriesHTTP", skip_serializing_if = "std::ops::Not::not")]
+    pub carries_http: bool,
     pub status: TrafficStatus,
     /// The totals of the whole period.
     #[serde(flatten)]

@@ -141,8 +141,10 @@ impl<'a> PodRegistrations<'a> {
             .filter(move |entry| self.mismatch(state, entry.node, entry.service).is_none())
     }
 
+    /// Omits aliases, because a Service that selects a pod grants it no identity.
     fn entries_with_uid(self, state: &State) -> impl Iterator<Item = Instance<'_>> {
-        state.catalog.instances_with_pod_uid(&self.pod.uid)
+        let entries = state.catalog.instances_with_pod_uid(&self.pod.uid);
+        entries.filter(|entry| entry.service.aliased_identity().is_none())
     }
 
     /// Returns the reason why the catalog entry does not belong to the pod, or `None` if it does

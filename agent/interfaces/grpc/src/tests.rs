@@ -180,6 +180,7 @@ impl TestAgent {
             supports_access_policies: true,
             supports_gateway_tls: true,
             supports_peering: true,
+            supports_port_rules: true,
             key_directories: Vec::new(),
         };
         Ok(self.client.clone().watch(request).await?.into_inner())

@@ -360,6 +360,7 @@ impl Watch {
             supports_access_policies: self.request.supports_access_policies,
             supports_gateway_tls: self.request.supports_gateway_tls,
             supports_peering: self.request.supports_peering,
+            supports_port_rules: self.request.supports_port_rules,
             key_directories: &self.request.key_directories,
             node: self.target.node(),
             viewer: viewer.as_ref(),

@@ -208,6 +208,7 @@ fn capabilities() -> WatchRequest {
         supports_namespace_wildcards: true,
         supports_sni: true,
         supports_peering: true,
+        supports_port_rules: false,
         ..WatchRequest::default()
     }
 }

@@ -278,6 +278,11 @@ impl Command {
             Self::SetAccessDefaults(_) => ACCESS_DEFAULTS_LEVEL,
             Self::Holder(_) => HOLDERS_LEVEL,
             Self::Join(_) => JOIN_TOKENS_LEVEL,
+            Self::ServiceRoutes(changes)
+                if changes.updated.iter().any(|update| update.route.has_selections()) =>
+            {
+                lictor_api::types::kubernetes::SELECTION_LEVEL
+            }
             Self::ServiceRoutes(_) => SERVICE_ROUTES_LEVEL,
             Self::ObservedCalls(command) => command.feature_level(),
             Self::Restore(RestoreCommand::RecordConsulOrigin) => CONSUL_ORIGIN_LEVEL,

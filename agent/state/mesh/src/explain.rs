@@ -31,6 +31,7 @@ use lictor_api::{
         },
         gateway::{PathProblem, is_gateway},
         health::CheckStatus,
+        kubernetes::PortProtocol,
         prepared_query::ServiceQuery,
     },
     upstream::{MeshGatewayMode, is_other_datacenter},
@@ -71,6 +72,7 @@ use crate::{
     remote::RemoteMesh,
     routing::{compile_routes, tcp_route},
     security::links::find_total_refusal,
+    selection,
     targets::{Catalogs, ResolvedTarget, is_selective},
 };
 
@@ -551,10 +553,20 @@ impl<'a> RouteExplainer<'a> {
     /// Returns the HTTP settings of the sidecars of `service`. A registration can override the
     /// config entries, so with `uses_sidecar` the first local sidecar stands for all.
     fn inbound_http(&self, service: &str, uses_sidecar: bool) -> Option<v1::InboundHttp> {
-        let sidecar = self.state.catalog.connect_instances(service).next().filter(|_| uses_sidecar);
-        let registration = sidecar.as_ref().map(|sidecar| &sidecar.service.proxy);
         let (entries, mut topics) = (&self.state.config_entries, WatchSet::default());
-        RequestHandling::compile(entries, &mut topics, service, registration, &[]).inbound_http
+        let first = || self.state.catalog.connect_instances(service).next();
+        let sidecar = selection::typical_pod(self.state, service)
+            .or_else(|| first().map(|instance| &**instance.service));
+        let Some(sidecar) = sidecar.filter(|_| uses_sidecar) else {
+            return RequestHandling::compile(entries, &mut topics, service, None, &[]).inbound_http;
+        };
+        let (service, proxy) = (selection::settings_service(entries, sidecar), &sidecar.proxy);
+        let mut handling =
+            RequestHandling::compile(entries, &mut topics, &service, Some(proxy), &[]);
+        handling.add_lenient_ports(entries, &service, sidecar);
+        let declared = selection::port_protocols(entries, sidecar).get(proxy.local_service_port);
+        let is_declared = declared.is_some_and(|protocol| protocol != PortProtocol::Tcp);
+        handling.inbound_http.or(handling.lenient_http.filter(|_| is_declared))
     }
 }
 

@@ -20,11 +20,11 @@ pub use default_policy::DefaultPolicies;
 pub use new_names::unlisted_names;
 pub(crate) use proxy_names::denied_proxy_name;
 pub use request::{RequestDecision, compile_request_rules, decide_request};
-pub(crate) use request::{convert_permissions, convert_request_rules};
+pub(crate) use request::{convert_permissions, convert_request_rules, restricts_requests};
 pub use row::IntentionRef;
 pub use validate::{InvalidIntention, validate};
 
-use std::cmp::Reverse;
+use std::{borrow::Cow, cmp::Reverse};
 
 pub use lictor_api::names::ANY;
 use lictor_api::{
@@ -34,6 +34,8 @@ use lictor_api::{
     types::intention::{Intention, ServiceIntentions, SourceIntention},
 };
 use lictor_core::state::{ConfigEntries, State};
+
+use crate::selection;
 
 /// The authorization decision for a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +49,7 @@ pub struct Decision {
 /// Authorizes a connection from service `source` to service `destination`. `default_allow`
 /// applies when no intention matches.
 pub fn decide(state: &State, source: &str, destination: &str, default_allow: bool) -> Decision {
-    match find_enforced_intention(state, source, destination) {
+    match find_for_name(state, source, destination) {
         Some(row) => {
             let layer = if row.inspects_requests() { "L7" } else { "L4" };
             Decision {
@@ -60,6 +62,37 @@ pub fn decide(state: &State, source: &str, destination: &str, default_allow: boo
             reason: "Default behavior configured by ACLs".to_owned(),
         },
     }
+}
+
+/// Returns the name whose intentions decide the calls from `source` to `destination`. That can be
+/// another name of the destination's pods (see [`crate::selection`]).
+pub fn deciding_name<'a>(state: &State, source: &str, destination: &'a str) -> Cow<'a, str> {
+    let pod = selection::typical_pod(state, destination);
+    let Some(names) = pod.and_then(selection::governing_names) else { return destination.into() };
+    let rank = |name: &String| {
+        let row = find_for_name(state, source, name);
+        let strength = row.map(|row| {
+            (narrowness(&row.entry.name), !row.may_allow(), row.restricts_requests(), row.allows())
+        });
+        (strength, name.eq_ignore_ascii_case(destination))
+    };
+    names.into_iter().max_by_key(rank).map_or(destination.into(), Cow::Owned)
+}
+
+/// Returns 2 for the name of a service, 1 for `*.NAMESPACE` and 0 for `*`.
+pub(crate) fn narrowness(name: &str) -> u8 {
+    match Pattern::parse(name) {
+        Pattern::Service(_) => 2,
+        Pattern::Namespace(_) => 1,
+        Pattern::Any => 0,
+    }
+}
+
+/// Returns whether an intention that names `destination` denies `source` entirely.
+pub(crate) fn denies_by_name(entries: &ConfigEntries, source: &str, destination: &str) -> bool {
+    let entry = entries.intentions_for(destination);
+    let row = entry.and_then(|entry| find_in_entry(entries, entry, source, destination));
+    row.is_some_and(|row| !row.may_allow())
 }
 
 /// Returns whether a connection may be opened. Unlike [`decide`], it ignores claims.
@@ -206,8 +239,17 @@ fn find_in_entry<'a>(
     })
 }
 
-/// Like [`find_deciding_intention`], but also denies [`unlisted_names`], as sidecars do.
+/// Returns the intention that decides at the sidecars of `destination`.
 pub(crate) fn find_enforced_intention<'a>(
+    state: &'a State,
+    source: &str,
+    destination: &str,
+) -> Option<IntentionRef<'a>> {
+    find_for_name(state, source, &deciding_name(state, source, destination))
+}
+
+/// Like [`find_deciding_intention`], but also denies [`unlisted_names`], as sidecars do.
+fn find_for_name<'a>(
     state: &'a State,
     source: &str,
     destination: &str,

@@ -33,6 +33,7 @@ pub mod remote;
 pub mod routing;
 pub mod security;
 pub mod security_records;
+pub mod selection;
 pub mod server_name;
 pub mod stream;
 mod targets;

@@ -16,7 +16,7 @@ use lictor_api::{
 };
 use lictor_core::state::{State, service_route::StoredRoute};
 
-use crate::permissive;
+use crate::{permissive, selection};
 
 /// The mesh addresses of one Kubernetes cluster.
 #[derive(Debug, Default)]
@@ -42,7 +42,8 @@ impl AddressIndex {
                 index.virtual_ips.entry(address.into()).or_insert_with(|| service.clone());
             }
             let is_local = proxy.meta.get(META_K8S_CLUSTER).is_some_and(|it| it == cluster);
-            let Some(pod) = PodSettings::of(proxy).filter(|_| is_local) else { continue };
+            let is_own = is_local && proxy.aliased_identity().is_none();
+            let Some(pod) = PodSettings::of(proxy).filter(|_| is_own) else { continue };
             for address in proxy.address.parse().into_iter().chain(pod.second_address) {
                 let proxies = index.pods.entry(address).or_default();
                 proxies.push(Arc::clone(proxy));
@@ -80,7 +81,9 @@ impl AddressIndex {
             let name = self.outside_endpoints.get(&address)?.clone();
             return Some(AddressName { name, requires_mtls: false });
         };
-        let requires_mtls = !is_permissive(state, name)
+        let pod = selection::typical_pod(state, name);
+        let configured = pod.map(|pod| selection::settings_service(&state.config_entries, pod));
+        let requires_mtls = !is_permissive(state, configured.as_deref().unwrap_or(name))
             && state.catalog.connect_instances(name).any(|it| is_transparent(it.service));
         Some(AddressName { name: name.clone(), requires_mtls })
     }

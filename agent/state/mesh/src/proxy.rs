@@ -45,6 +45,7 @@ use lictor_api::{
         catalog::{Node, NodeService},
         config_entry::{PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_ROUTER, SERVICE_SPLITTER},
         gateway::{is_gateway, is_sni_gateway},
+        kubernetes::PodSettings,
         prepared_query::PreparedQuery,
     },
     upstream::MeshGatewayMode,
@@ -67,7 +68,7 @@ pub use self::{
     endpoints::wan_address,
     gateway::{GatewayConfig, LinkedService},
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
-    policy::{PeerPolicy, Policy, Revocations, Rule},
+    policy::{PeerPolicy, Policy, PortPolicy, Revocations, Rule},
     request_handling::RequestHandling,
     shared_list::{Encoding, Role, SharedList},
     transparent::{Redirection, TransparentListener},
@@ -78,7 +79,7 @@ use crate::{
     extensions::ext_authz_extensions,
     locality::{Locality, locality_of},
     remote::{RemoteKey, RemoteMesh},
-    upstream_name,
+    selection, upstream_name,
 };
 
 /// The default address of an upstream listener and of the local application.
@@ -200,6 +201,8 @@ pub struct CompileOptions<'a> {
     pub supports_gateway_tls: bool,
     /// Whether the proxy can verify the endpoints of peers.
     pub supports_peering: bool,
+    /// Whether the proxy applies rules by port, and treats declared HTTP ports leniently.
+    pub supports_port_rules: bool,
     /// The directories from which a terminating gateway may read private keys.
     pub key_directories: &'a [String],
     /// The catalog node of a registered proxy. The node may supply the proxy's locality.
@@ -236,7 +239,12 @@ pub fn compile(
     let (mut inbound, mut redirection) = (None, None);
     if let Subject::Proxy(registered) = subject {
         let mut merged = registered.proxy.clone();
-        central::merge(&state.config_entries, service, &mut merged);
+        let selecting = PodSettings::of_selected(registered).map(|pod| pod.selected_by);
+        for name in selecting.iter().flat_map(|all| all.keys()) {
+            topics.add(Topic::config_entry(SERVICE_DEFAULTS, name));
+        }
+        let configured = selection::settings_service(&state.config_entries, registered);
+        central::merge(&state.config_entries, &configured, &mut merged);
         inbound = Some(inbound::compile(state, topics, registered, &merged, options));
         redirection = Redirection::compile(state, topics, &merged, options);
     }
@@ -275,7 +283,9 @@ impl UpstreamPlan {
         cache: &Arc<CompileCache>,
     ) -> Option<ProxyUpstreams> {
         let supports_http = options.supports_http || self.backends.is_some();
-        let options = CompileOptions { supports_http, ..options };
+        // A gateway's listeners and routes decide its protocols.
+        let supports_port_rules = options.supports_port_rules && self.backends.is_none();
+        let options = CompileOptions { supports_http, supports_port_rules, ..options };
         let locality = proxy_locality(state, subject, options.node);
         let gateway_mode = match subject {
             Subject::Proxy(proxy) => MeshGatewayMode::parse(&proxy.proxy.mesh_gateway.mode),
@@ -353,6 +363,16 @@ fn compile_inbound_rules(
     let (entries, service) = (&state.config_entries, subject.service());
     let mut policy =
         Policy::compile(state, topics, options.datacenter, service, options.admits_by_default());
+    let proxy = match subject {
+        Subject::Proxy(registered) => Some(registered),
+        Subject::Service(_) => None,
+    };
+    if let Some(proxy) = proxy {
+        policy.add_selecting_services(state, topics, options.datacenter, proxy);
+    }
+    if !options.supports_port_rules {
+        policy.flatten_ports();
+    }
     if !options.supports_namespace_wildcards {
         policy.expand_namespace_wildcards(state, topics);
     }
@@ -361,18 +381,20 @@ fn compile_inbound_rules(
     let mut resolve = |name: &mut String| {
         *name = upstream_name::resolve(state, topics, service, name).unwrap_or_default().into();
     };
-    let mut registration = match subject {
-        Subject::Proxy(registered) => Some(Cow::Borrowed(&registered.proxy)),
-        Subject::Service(_) => None,
-    };
+    let configured = proxy.map(|proxy| selection::settings_service(entries, proxy));
+    let configured = configured.as_deref().unwrap_or(service);
+    let mut registration = proxy.map(|proxy| Cow::Borrowed(&proxy.proxy));
     let mut upstreams = Cow::Borrowed(options.upstreams);
-    if ext_authz_extensions(entries, service).next().is_some() {
+    if ext_authz_extensions(entries, configured).next().is_some() {
         let registered = registration.iter_mut().flat_map(|it| &mut it.to_mut().upstreams);
         registered.for_each(|upstream| resolve(&mut upstream.destination_name));
         upstreams.to_mut().iter_mut().for_each(|upstream| resolve(&mut upstream.service));
     }
-    let handling =
-        RequestHandling::compile(entries, topics, service, registration.as_deref(), &upstreams);
+    let mut handling =
+        RequestHandling::compile(entries, topics, configured, registration.as_deref(), &upstreams);
+    if let Some(proxy) = proxy.filter(|_| options.supports_port_rules) {
+        handling.add_lenient_ports(entries, configured, proxy);
+    }
     (policy, handling)
 }
 

@@ -29,6 +29,9 @@ pub fn collect(state: &State, datacenter: &str, cluster: Option<&str>) -> Securi
         }
     }
     for service in state.catalog.instances().map(|it| it.service) {
+        if service.aliased_identity().is_some() {
+            continue;
+        }
         let meta = |key| service.meta.get(key).map(String::as_str);
         let Some(pod) = meta(META_POD_UID).and_then(PodId::of_uid) else { continue };
         let name = match service.kind {

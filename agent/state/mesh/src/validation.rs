@@ -36,7 +36,7 @@ pub use self::{
     unknown_datacenters::unknown_datacenters,
     warnings::unapplied_settings,
 };
-use crate::{chain, intention};
+use crate::{chain, intention, selection};
 
 /// Checks the cheap validation rules for a config entry that only servers enforce.
 pub fn check_entry(entry: &ConfigEntry) -> Result<(), InvalidEntry> {
@@ -61,7 +61,10 @@ pub fn check_change(state: &State, command: &Command) -> Result<(), InvalidEntry
     {
         check_source(source).map_err(InvalidEntry::Rule)?;
     }
-    chain::check::check_change(state, command)
+    chain::check::check_change(state, command, |next_state, service, was_declared| {
+        selection::has_requests(next_state, service)
+            || was_declared && selection::may_declare_http(next_state, service)
+    })
 }
 
 #[cfg(test)]

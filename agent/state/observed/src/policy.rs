@@ -14,8 +14,8 @@ use lictor_api::{
 use lictor_core::state::{State, WatchSet, observed_calls::ObservedPair};
 
 use lictor_mesh::{
-    chain,
     intention::{self, IntentionRef},
+    selection,
 };
 
 /// The origin of a pair's rules.
@@ -153,8 +153,9 @@ impl<'a> Evaluator<'a> {
     fn find_origin(&mut self, pair: &ObservedPair<'_>) -> Origin<'a> {
         let state = self.state;
         let entries = &state.config_entries;
-        let deciding = intention::find_deciding_intention(entries, pair.source, pair.destination);
-        for name in patterns_matching(pair.destination) {
+        let destination = intention::deciding_name(state, pair.source, pair.destination);
+        let deciding = intention::find_deciding_intention(entries, pair.source, &destination);
+        for name in patterns_matching(&destination) {
             let Some(entry) = entries.intentions_for(&name) else { continue };
             let unlisted = self.unlisted.entry(entry.name.as_str()).or_insert_with(|| {
                 intention::unlisted_names(state, &mut WatchSet::default(), entry)
@@ -176,7 +177,7 @@ impl<'a> Evaluator<'a> {
         destination: &str,
         default_allow: bool,
     ) -> Rc<Rules> {
-        if !chain::is_http(&chain::protocol(&self.state.config_entries, destination)) {
+        if !selection::has_requests(self.state, destination) {
             return Rc::default();
         }
         let compile = || match intention::compile_request_rules(row, default_allow) {

@@ -81,7 +81,7 @@ pub(crate) fn mesh_server(callers: StringMatcher, alpn: &[&str]) -> TransportSoc
     transport_socket(pack(proto!(DownstreamTlsContext {
         common_tls_context: Some(proto!(CommonTlsContext {
             alpn_protocols,
-            ..mesh_context(callers, CALLER_ROOTS)
+            ..mesh_context([callers], CALLER_ROOTS)
         })),
         require_client_certificate: flag(true),
         // A resumed session would skip the check of the client's certificate.
@@ -105,14 +105,14 @@ pub(crate) struct MeshServer<'a> {
 
 /// Accepts only the identities of `server`.
 pub(crate) fn mesh_client(server: MeshServer<'_>, anchors: &Anchors) -> TransportSocket {
-    let mut context = mesh_context(matcher::exact(server.spiffe_id), UPSTREAM_ROOTS);
+    let ids = || iter::once(server.spiffe_id).chain(server.other_ids.iter().map(String::as_str));
+    let mut context = mesh_context(ids().map(matcher::exact), UPSTREAM_ROOTS);
     let roots = server.peer_roots.map(str::to_owned);
     // A revocation thus replaces the cluster, which also drains its pooled connections.
     if let Some(pem) = roots.or_else(|| anchors.for_upstream(server.spiffe_id)) {
-        let ids = iter::once(server.spiffe_id).chain(server.other_ids.iter().map(String::as_str));
         let validation = proto!(CertificateValidationContext {
             trusted_ca: Some(data(Specifier::InlineString(pem))),
-            match_typed_subject_alt_names: ids
+            match_typed_subject_alt_names: ids()
                 .map(|it| name_matcher(SanType::Uri, matcher::exact(it)))
                 .collect()
         });
@@ -130,7 +130,7 @@ pub(crate) fn web_client(host: &str, ca: DataSource) -> TransportSocket {
     let kind = if is_ip(host) { SanType::IpAddress } else { SanType::Dns };
     let validation = proto!(CertificateValidationContext {
         trusted_ca: Some(ca),
-        ..peer(kind, matcher::exact(host))
+        ..peer(kind, [matcher::exact(host)])
     });
     transport_socket(pack(proto!(UpstreamTlsContext {
         common_tls_context: Some(proto!(CommonTlsContext {
@@ -145,11 +145,14 @@ pub(crate) fn web_client(host: &str, ca: DataSource) -> TransportSocket {
     })))
 }
 
-fn mesh_context(identity: StringMatcher, roots: &str) -> CommonTlsContext {
+fn mesh_context(
+    identities: impl IntoIterator<Item = StringMatcher>,
+    roots: &str,
+) -> CommonTlsContext {
     let named =
         |name: &str| proto!(SdsSecretConfig { name: name.to_owned(), sds_config: from_stream() });
     let validation = proto!(CombinedCertificateValidationContext {
-        default_validation_context: Some(peer(SanType::Uri, identity)),
+        default_validation_context: Some(peer(SanType::Uri, identities)),
         validation_context_sds_secret_config: Some(named(roots))
     });
     proto!(CommonTlsContext {
@@ -159,8 +162,11 @@ fn mesh_context(identity: StringMatcher, roots: &str) -> CommonTlsContext {
     })
 }
 
-fn peer(kind: SanType, name: StringMatcher) -> CertificateValidationContext {
-    let names = vec![name_matcher(kind, name)];
+fn peer(
+    kind: SanType,
+    names: impl IntoIterator<Item = StringMatcher>,
+) -> CertificateValidationContext {
+    let names = names.into_iter().map(|name| name_matcher(kind, name)).collect();
     proto!(CertificateValidationContext { match_typed_subject_alt_names: names })
 }
 

@@ -122,7 +122,8 @@ pub const PODS: &[Annotation] = &[
         "whether the application sees [its callers' addresses](transparent.md#the-callers-address) \
          instead of its own"),
     pod_annotation("transparent-proxy-exclude-inbound-ports", "9090", "",
-        "ports that stay reachable without mTLS: `9090,9091`"),
+        "ports that stay reachable without mTLS, for all clients or for one network: \
+         `9090,8443=10.0.0.0/16`"),
     pod_annotation("transparent-proxy-exclude-outbound-ports", "5432", "",
         "destination ports that bypass the sidecar"),
     pod_annotation("transparent-proxy-exclude-outbound-cidrs", "192.0.2.0/24", "",

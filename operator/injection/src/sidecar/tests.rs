@@ -221,6 +221,7 @@ fn rejects_invalid_transparent_proxy_settings() {
     };
     for (name, value, expect) in [
         ("exclude-inbound-ports", "80,http", "inbound-ports: \"http\" is not a port number"),
+        ("exclude-inbound-ports", "443=lb", "\"443=lb\" is not a port number, or a port with a"),
         ("exclude-outbound-ports", "0", "outbound-ports: \"0\" is not a port number"),
         ("exclude-outbound-cidrs", "fd00::/8,all", "cidrs: \"all\" is not a network"),
         ("exclude-outbound-cidrs", "10.0.0.0/33", "\"10.0.0.0/33\" is not a network"),

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
 use lictor_api::types::kubernetes::PodSettings;
+use lictor_injection::exposure::auxiliary_ports;
 use lictor_operator_base::{
     annotations,
     contract::{INBOUND_PORT_RANGES, SERVICE_PORT},
     pod,
 };
-
-use crate::catalog::exposure::auxiliary_ports;
 
 /// Maximum length of a port list in [`PodSettings`]. Further ports count as undeclared.
 const MAX_SERVICE_PORTS: usize = 1000;
@@ -49,6 +48,7 @@ pub(super) fn pod_settings(
         // The webhook rejects an invalid value, and a later edit to one opens no port.
         port_ranges: annotations::port_ranges(pod.annotations(), INBOUND_PORT_RANGES)
             .unwrap_or_default(),
+        ..PodSettings::default()
     }
 }
 

@@ -70,6 +70,8 @@ fn context<'a>(services: &'a [&Service], foreign_nodes: &'a BTreeSet<NodeName>) 
         has_gateway_api: false,
         naming: Naming::Plain,
         supports_routes: true,
+        supports_selection: true,
+        transitions: Transitions::default(),
         protocols: None,
     }
 }
@@ -164,9 +166,10 @@ fn rejects_name_owned_by_other_namespace() {
         },
         "spec": {"serviceAccountName": "web"},
     });
-    for extra in [json!({}), account] {
+    for (extra, names) in [(json!({}), &["web.bank"][..]), (account, &[])] {
         let desired = desired_with_default_services(&pod("evil", "bank", extra), None);
-        assert_eq!(desired.wanted, DesiredInstances::Nothing);
+        assert_eq!(desired.services, names);
+        assert_eq!(desired.wanted == DesiredInstances::Nothing, names.is_empty());
         let [notice] = &desired.notices[..] else { panic!("one notice") };
         assert_eq!(notice.reason, "ServiceNameTaken");
         assert!(notice.note.contains("belongs to namespace \"shop\""), "{}", notice.note);

@@ -5,19 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_api::{list::join_first, names::ANY, namespace::patterns_matching};
+use lictor_injection::exposure::{EXCLUDE_INBOUND_PORTS, PodExposures};
 use lictor_operator_base::{
     claims::{self, Naming},
     config::Config,
 };
 
 use super::{notices::MAX_ITEMS_PER_WARNING, rules::MeshSecurityRules};
-use crate::{
-    catalog::{
-        exposure::{EXCLUDE_INBOUND_PORTS, PodExposures},
-        registration::Notice,
-    },
-    watch::cache::Key,
-};
+use crate::{catalog::registration::Notice, watch::cache::Key};
 
 /// Reason for a destination with a pod that has no sidecar.
 pub(in crate::controllers) const NO_SIDECAR: &str = "NoSidecar";
@@ -64,7 +59,7 @@ pub(super) fn find_unenforced(
     let mut identities = BTreeMap::<&str, IdentityExposure<'_>>::new();
     let mut services = BTreeMap::<(&str, &str), BTreeSet<&str>>::new();
     for (namespace, pod) in pods.pods() {
-        for name in &pod.identities {
+        for name in pod.identities.iter().chain(&pod.selected_by) {
             let identity = identities.entry(name.as_str()).or_default();
             identity.namespace = namespace;
             identity.has_direct_pods |= !pod.is_transparent;
@@ -109,15 +104,7 @@ pub(super) fn find_unenforced(
             .0
             .get(name)
             .filter(|bypass| bypass.namespace == namespace || config.is_admin_namespace(namespace));
-        let (reason, note) =
-            bypass.map(|bypass| (bypass.reason, bypass.note.clone())).or_else(|| {
-                let namings = [Naming::Qualified, Naming::configured(&config.inject)];
-                let short =
-                    namings.into_iter().find_map(|naming| naming.without_suffix(name, namespace));
-                let service = short.unwrap_or(name);
-                let selected = services.get(&(namespace, service))?;
-                Some(("OtherIdentity", identity_mismatch_message(name, service, selected)?))
-            })?;
+        let Bypass { reason, note, .. } = bypass?.clone();
         Some(Notice { about: about.clone(), reason, note })
     });
     notices.collect()
@@ -154,21 +141,4 @@ fn open_ports_message(
         )
     };
     Some(format!("any pod can connect to {name} without mTLS or intentions, because {cause}"))
-}
-
-/// Returns a warning message if none of the pods that the Kubernetes Service `service` selects has
-/// the mesh identity `name`. Intentions for `name` do not apply to such pods.
-fn identity_mismatch_message(
-    name: &str,
-    service: &str,
-    identities: &BTreeSet<&str>,
-) -> Option<String> {
-    (!identities.contains(name)).then(|| {
-        let actual = join_first(identities, MAX_ITEMS_PER_WARNING);
-        format!(
-            "these intentions do not apply to calls to Service {service}, because intentions name \
-             the identity of pods and its pods have the identity {actual}; put the sources into \
-             the ServiceIntentions for {actual}"
-        )
-    })
 }

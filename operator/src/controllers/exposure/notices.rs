@@ -6,12 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use lictor_api::list::join_first;
+use lictor_injection::exposure::{EXCLUDE_INBOUND_PORTS, PodExposure, PodExposures};
 
 use super::rules::MeshSecurityRules;
-use crate::catalog::{
-    exposure::{EXCLUDE_INBOUND_PORTS, PodExposure, PodExposures},
-    registration::Notice,
-};
+use crate::catalog::registration::Notice;
 
 /// Maximum number of names or ports in a warning, so that the advice fits into an Event.
 pub(super) const MAX_ITEMS_PER_WARNING: usize = 5;

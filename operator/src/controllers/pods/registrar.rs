@@ -12,6 +12,7 @@ mod kept_names;
 mod namespaces;
 mod read;
 mod registered_pod;
+pub(super) mod selections;
 mod write;
 
 use std::{
@@ -40,7 +41,10 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
 pub use self::deregister::{clear, clear_node};
-use self::{namespaces::NamingChanges, registered_pod::RegisteredPod, write::WritePhase};
+use self::{
+    namespaces::NamingChanges, registered_pod::RegisteredPod, selections::Selections,
+    write::WritePhase,
+};
 use super::{
     super::{RESYNC_INTERVAL, backoff, count_failure},
     Notices,
@@ -84,6 +88,8 @@ struct PlannedBatch {
     /// Kubernetes node.
     nodes: BTreeMap<NodeName, Node>,
     changes: VecDeque<PodChange>,
+    /// The phases that apply once the changes are written.
+    selections: Vec<(Key, Selections)>,
     notices: Notices,
 }
 
@@ -124,6 +130,8 @@ pub(super) struct Registrar<'a, S> {
     /// Nodes that may have no instances left.
     emptied: BTreeSet<NodeName>,
     pods: BTreeMap<Key, RegisteredPod>,
+    /// When a phase of a pod's [`Selections`] ends.
+    phase_ends: BTreeSet<(Instant, Key)>,
     kept_names: watch::Sender<KeptNames>,
     /// Cached records of which namespace owns each service name. `None` if the records must be read
     /// again.
@@ -167,6 +175,7 @@ impl<'a, S: Servers> Registrar<'a, S> {
             stale: BTreeSet::new(),
             emptied: BTreeSet::new(),
             pods: BTreeMap::new(),
+            phase_ends: BTreeSet::new(),
             kept_names: watch::Sender::default(),
             claims: None,
             owners: Owners::new(),
@@ -186,7 +195,8 @@ impl<'a, S: Servers> Registrar<'a, S> {
         let checks = self.route_support_check_at.into_iter().chain(self.naming_changes.retry_at);
         let periodic = checks.fold(resync, Instant::min);
         // A periodic check stays overdue while reads fail, so it must not shorten the backoff.
-        self.retry_at.unwrap_or(periodic)
+        let next = self.retry_at.unwrap_or(periodic);
+        self.phase_ends.first().map_or(next, |(end, _)| next.min(*end))
     }
 
     /// Returns the pods whose proxies are in the catalog, whatever their health. Returns `None`
@@ -230,6 +240,9 @@ impl<'a, S: Servers> Registrar<'a, S> {
             self.retry_at = None;
             view.lock().mark_dirty(self.refused.keys().cloned());
         }
+        let now = Instant::now();
+        let ended = self.phase_ends.extract_if(.., |(end, _)| *end <= now);
+        view.lock().mark_dirty(ended.map(|(_, key)| key));
         (self.is_current, self.has_more) = (false, false);
         if let Err(error) = self.read(view).await {
             self.schedule_retry(&error, "read catalog");

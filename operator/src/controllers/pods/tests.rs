@@ -5,6 +5,7 @@ mod chart_gateways;
 mod gateways;
 mod identity;
 mod namespaces;
+mod selection;
 
 use std::{collections::BTreeSet, net::IpAddr, sync::LazyLock};
 
@@ -41,6 +42,7 @@ impl<'a> Leader<'a> {
 
     fn of(servers: &'a MemoryServers, config: &'a Config) -> Self {
         let mut view = View::default();
+        view.set_feature_level(lictor_api::types::kubernetes::SELECTION_LEVEL);
         view.set_chains(Chains { stored: Some(StoredChains::default()), ..Chains::default() });
         Self { registrar: Registrar::new(servers, config), view: Mutex::new(view) }
     }
@@ -73,6 +75,14 @@ impl<'a> Leader<'a> {
             send_list_events([], |event| view.manual_slice(event));
         }
         self.reconcile_dirty_pods().await
+    }
+
+    /// Lets each pod pass through the phases of a changed selection.
+    async fn settle(&mut self) {
+        for pause in [registrar::selections::SETTLE_TIME, registrar::selections::LINGER_TIME] {
+            sleep(pause).await;
+            self.reconcile_dirty_pods().await;
+        }
     }
 
     async fn reconcile_dirty_pods(&mut self) -> Vec<Notice> {
@@ -465,7 +475,7 @@ async fn contested_name_goes_to_namespace_that_has_the_service() {
     assert_eq!(notices[0].about.name.as_deref(), Some("web-0"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn revokes_certificate_when_pod_ends_or_loses_service_name() {
     let servers = MemoryServers::default();
     let mut leader = Leader::new(&servers);
@@ -475,6 +485,7 @@ async fn revokes_certificate_when_pod_ends_or_loses_service_name() {
     let services = [service];
     leader.reconcile(vec![running.clone()], &services, all_namespaces()).await;
     leader.reconcile(vec![running.clone()], &[], all_namespaces()).await;
+    leader.settle().await;
     let left = (registered_instances(&servers).len(), revoked().len());
     assert_eq!(left, (0, 0), "only the Service was deleted");
     leader.reconcile(vec![], &[], all_namespaces()).await;

@@ -23,7 +23,7 @@ use lictor_api::{
     contract::{CONSUL_PREFIX, LICTOR_PREFIX},
     names::fold,
     namespace::QUALIFIED_NAMES_LABEL,
-    types::catalog::Locality,
+    types::{catalog::Locality, kubernetes::SELECTION_LEVEL},
 };
 use lictor_injection::prometheus::{PORT_ANNOTATION, SCRAPE_ANNOTATION};
 use lictor_operator_base::{
@@ -56,6 +56,7 @@ pub(super) struct View {
     configured_names: BTreeSet<(String, String)>,
     chains: Chains,
     protocols: Option<ServiceProtocols>,
+    supports_selection: bool,
     namespaces: ObjectCache<CachedNamespace>,
     manual_slices: ObjectCache<ManualSlice>,
     /// The region and zone labels of each Kubernetes node. A missing label is an empty string.
@@ -105,6 +106,8 @@ pub(super) struct CachedNamespace {
 struct CachedService {
     service: Arc<Service>,
     selector: LabelHashes,
+    /// The selector without the version of an Argo Rollout, if it has one.
+    rollout_selector: LabelHashes,
 }
 
 impl View {
@@ -190,7 +193,8 @@ impl View {
                 let selects = |service: &CachedService| service.selector.selects(&pod.labels);
                 let is_selected = now.is_some_and(selects);
                 count += usize::from(is_selected);
-                if is_selected || before.as_ref().is_some_and(selects) || *pod.account == key.1 {
+                let mut versions = now.into_iter().chain(&before);
+                if versions.any(|service| service.may_name(pod)) || *pod.account == key.1 {
                     self.dirty.pods.insert((pod.created, pod_key.clone()));
                 }
             }
@@ -221,6 +225,17 @@ impl View {
         // A service's protocol decides which port of its pods is the default.
         self.dirty.all_pods |= protocols != self.protocols;
         self.protocols = protocols;
+    }
+
+    pub(super) fn set_feature_level(&mut self, level: u32) {
+        let supports_selection = level >= SELECTION_LEVEL;
+        self.dirty.all_pods |= supports_selection != self.supports_selection;
+        self.supports_selection = supports_selection;
+    }
+
+    /// Returns whether the servers know aliases, and the rules of selecting Services.
+    pub(super) fn supports_selection(&self) -> bool {
+        self.supports_selection
     }
 
     pub(super) fn protocols(&self) -> Option<&ServiceProtocols> {
@@ -339,10 +354,18 @@ impl View {
         self.pods.known.values().any(|pod| pod.is_transparent)
     }
 
-    /// Returns the Services in a pod's namespace that select the pod or have one of the `names`.
+    pub(super) fn selecting_services(&self, key: &Key) -> Vec<&Arc<Service>> {
+        let Some(pod) = self.pods.known.get(key) else { return Vec::new() };
+        let all = self.services.objects_in_namespace(&key.0).map(|(_, known)| known);
+        all.filter(|known| known.selector.selects(&pod.labels))
+            .map(|known| &known.service)
+            .collect()
+    }
+
+    /// Returns the Services in a pod's namespace that may name the pod or have one of the `names`.
     pub(super) fn services_for_pod(&self, key: &Key, names: &BTreeSet<&str>) -> Vec<&Service> {
         let Some(pod) = self.pods.known.get(key) else { return Vec::new() };
-        let selects = |known: &&CachedService| known.selector.selects(&pod.labels);
+        let selects = |known: &&CachedService| known.may_name(pod);
         let all = self.services.objects_in_namespace(&key.0).map(|(_, known)| known);
         let by_name = |name: &&str| self.services.known.get(&(key.0.clone(), (*name).to_owned()));
         let named = names.iter().filter_map(by_name).filter(|known| !selects(known));
@@ -419,8 +442,17 @@ impl CompactPod {
 impl CachedService {
     fn from_service(service: Service, ignores_consul: bool) -> Self {
         let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        let mut of_rollout = selector.cloned().unwrap_or_default();
+        let rollout_selector = of_rollout
+            .remove(pod::ROLLOUT_HASH_LABEL)
+            .map(|_| LabelHashes::from_labels(&of_rollout));
         let selector = selector.map(LabelHashes::from_labels).unwrap_or_default();
-        Self { service: Arc::new(strip_service(service, ignores_consul)), selector }
+        let service = Arc::new(strip_service(service, ignores_consul));
+        Self { service, selector, rollout_selector: rollout_selector.unwrap_or_default() }
+    }
+
+    fn may_name(&self, pod: &CompactPod) -> bool {
+        self.selector.selects(&pod.labels) || self.rollout_selector.selects(&pod.labels)
     }
 }
 

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{ContainerState, ObjectReference, Pod};
 use kube::ResourceExt as _;
 use lictor_api::pod_rules::RULES_ANNOTATION;
+use lictor_injection::exposure::open_application_ports;
 use lictor_injection::validate::{Verdict, validate};
 use lictor_operator_base::{
     annotations,
@@ -11,7 +12,7 @@ use lictor_operator_base::{
     pod,
 };
 
-use crate::{catalog::exposure::open_application_ports, watch::cache::Key};
+use crate::watch::cache::Key;
 
 /// The reason why the mesh does not protect a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,12 +9,15 @@ use k8s_openapi::api::{
 use kube::ResourceExt as _;
 use lictor_api::{
     pod::PodId,
-    types::kubernetes::{EndpointSlice, EndpointState, NamedPort, ServiceRoute, SliceEndpoint},
+    types::kubernetes::{
+        EndpointSlice, EndpointState, NamedPort, PortProtocol, ServiceRoute, SliceEndpoint,
+    },
 };
 use lictor_operator_base::{
     annotations::remove_consul_keys,
     claims::{Naming, service_selector},
     contract::SERVICE_NAME_LABEL,
+    protocols::declared_protocol,
 };
 
 /// A Service with this label is handled by a custom proxy, and kube-proxy ignores it.
@@ -51,10 +54,12 @@ impl CompactService {
             service.metadata.labels.iter_mut().for_each(remove_consul_keys);
         }
         let spec = service.spec.as_ref()?;
-        let ports =
-            spec.ports.iter().flatten().filter_map(|port| {
-                tcp_port(port.name.as_deref(), port.protocol.as_deref(), port.port)
-            });
+        let ports = spec.ports.iter().flatten().filter_map(|port| {
+            let protocol =
+                declared_protocol(port).filter(|protocol| *protocol != PortProtocol::Tcp);
+            let port = tcp_port(port.name.as_deref(), port.protocol.as_deref(), port.port)?;
+            Some(NamedPort { protocol, ..port })
+        });
         let external_ips = spec.external_ips.iter().flatten().chain(load_balancer_ips(&service));
         let cluster_ips =
             parse_addresses(spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip));
@@ -153,7 +158,7 @@ fn compact_endpoint(endpoint: Endpoint) -> Option<SliceEndpoint> {
 fn tcp_port(name: Option<&str>, protocol: Option<&str>, number: i32) -> Option<NamedPort> {
     let port = u16::try_from(number).ok().filter(|port| *port > 0)?;
     let is_tcp = protocol.is_none_or(|protocol| protocol == "TCP");
-    is_tcp.then(|| NamedPort { name: name.unwrap_or_default().to_owned(), port })
+    is_tcp.then(|| NamedPort { name: name.unwrap_or_default().to_owned(), port, protocol: None })
 }
 
 fn sort_ports_by_name(ports: impl Iterator<Item = NamedPort>) -> Vec<NamedPort> {

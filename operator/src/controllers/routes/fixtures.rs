@@ -60,11 +60,17 @@ pub(super) fn mesh_pod(service: &str, pod: u16) -> MeshPod {
     let proxy = EndpointProxy {
         service: service.to_owned(),
         former_service: String::new(),
+        selected_by: Vec::new(),
         address: address(pod),
         port: 20000,
         default_port: 8080,
     };
-    MeshPod { id: Some(PodId(pod.into())), namespace: "shop".to_owned(), proxies: vec![proxy] }
+    MeshPod {
+        id: Some(PodId(pod.into())),
+        namespace: "shop".to_owned(),
+        proxies: vec![proxy],
+        served: None,
+    }
 }
 
 pub(super) fn mesh_pods(service: &str, pods: impl IntoIterator<Item = u16>) -> MeshPods {

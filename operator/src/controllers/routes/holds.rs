@@ -1,43 +1,38 @@
-//! Delays a route whose new pods are about to take the Service's name. Performs no I/O.
+//! Delays a route until its new pods have the Service's rules. Performs no I/O.
 //!
-//! A pod with the fallback name has that name's intentions until it is renamed. With an immediate
-//! route, it would refuse the Service's callers, or admit those that the Service denies.
+//! With an immediate route, such a pod would refuse the Service's callers. The whole route waits, so
+//! that the old pods serve meanwhile.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use lictor_api::types::kubernetes::{EndpointProxy, EndpointState, ServiceRoute};
-use lictor_operator_base::claims::fallback_name;
+use lictor_api::types::kubernetes::{EndpointState, ServiceRoute, SliceEndpoint};
 use tokio::time::Instant;
 
+use super::mesh_pod::MeshPods;
 use crate::watch::cache::Key;
 
-/// Time for a renamed pod's sidecar to get its intentions and its certificate.
-pub(super) const SETTLE_TIME: Duration = Duration::from_millis(300);
-/// Longest delay of a route. The rename never comes if another namespace owns the name.
-pub(super) const MAX_HOLD: Duration = Duration::from_secs(2);
+/// Longest delay of a route. A pod never gets the rules if the servers reject its registration.
+pub(super) const MAX_HOLD: Duration = Duration::from_secs(3);
 
-/// The time at which each delayed route is stored.
+/// The time at which each delayed route is stored at the latest.
 #[derive(Debug, Default)]
 pub(super) struct Holds(BTreeMap<Key, Instant>);
 
 impl Holds {
-    /// Returns whether the servers must keep `stored` instead of `route` for now.
-    pub(super) fn delays(
-        &mut self,
-        key: &Key,
-        route: Option<&ServiceRoute>,
-        stored: Option<&ServiceRoute>,
-    ) -> bool {
+    /// Returns whether the servers must keep the stored route for now.
+    pub(super) fn delays(&mut self, key: &Key, has_unprepared_pod: bool) -> bool {
         let now = Instant::now();
-        let wait = route.zip(stored).and_then(|(route, stored)| time_for_new_pods(route, stored));
-        let earlier = self.0.remove(key);
-        let release = wait.map(|wait| earlier.map_or(now + wait, |time| time.min(now + wait)));
-        let pending = release.filter(|time| *time > now);
-        self.0.extend(pending.map(|time| (key.clone(), time)));
-        pending.is_some()
+        let release = self.0.remove(key).unwrap_or(now + MAX_HOLD);
+        let is_held = has_unprepared_pod && release > now;
+        self.0.extend(is_held.then(|| (key.clone(), release)));
+        is_held
+    }
+
+    pub(super) fn services(&self) -> impl Iterator<Item = &Key> {
+        self.0.keys()
     }
 
     /// Returns the Services whose delay has ended.
@@ -51,20 +46,22 @@ impl Holds {
     }
 }
 
-/// Returns how long the pods that `route` adds may need for their rename, if any has one.
-fn time_for_new_pods(route: &ServiceRoute, stored: &ServiceRoute) -> Option<Duration> {
-    let fallback = fallback_name(&route.namespace);
-    let wait = |proxy: &EndpointProxy| {
-        let settling = (proxy.former_service == fallback).then_some(SETTLE_TIME);
-        (proxy.service == fallback).then_some(MAX_HOLD).or(settling)
+/// Returns whether `route` sends calls to a new pod that does not have the Service's rules yet.
+pub(super) fn adds_unprepared_pod(
+    route: &ServiceRoute,
+    stored: Option<&ServiceRoute>,
+    pods: &MeshPods,
+) -> bool {
+    let is_ready = |endpoint: &&SliceEndpoint| endpoint.state == EndpointState::Ready;
+    let is_unprepared = |endpoint: &&SliceEndpoint| {
+        let pod = pods.get(&endpoint.address).filter(|pod| pod.namespace == route.namespace);
+        pod.and_then(|pod| pod.served.as_ref()).is_some_and(|names| !names.contains(&route.name))
     };
-    let ready = route.endpoints().filter(|endpoint| endpoint.state == EndpointState::Ready);
-    let waits =
-        ready.filter_map(|endpoint| Some((endpoint.address, wait(endpoint.proxies.first()?)?)));
-    let waits = Vec::from_iter(waits);
-    if waits.is_empty() {
-        return None;
+    let mut unprepared = route.endpoints().filter(is_ready).filter(is_unprepared).peekable();
+    if unprepared.peek().is_none() {
+        return false;
     }
-    let known = BTreeSet::from_iter(stored.endpoints().map(|endpoint| endpoint.address));
-    waits.into_iter().filter(|(address, _)| !known.contains(address)).map(|(_, wait)| wait).max()
+    let known = stored.into_iter().flat_map(ServiceRoute::endpoints).filter(is_ready);
+    let known = BTreeSet::from_iter(known.map(|endpoint| endpoint.address));
+    unprepared.any(|endpoint| !known.contains(&endpoint.address))
 }

@@ -14,4 +14,6 @@ pub(crate) struct MeshPod {
     pub(crate) namespace: String,
     /// One proxy for each service of the pod.
     pub(crate) proxies: Vec<EndpointProxy>,
+    /// The names of the Services whose rules the pod has. `None` if they are not known yet.
+    pub(crate) served: Option<Vec<String>>,
 }

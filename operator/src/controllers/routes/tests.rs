@@ -120,25 +120,27 @@ async fn changes_nothing_until_all_inputs_are_known() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn route_waits_until_its_new_pod_has_the_name_of_the_service() {
-    for is_renamed in [true, false] {
+async fn route_waits_until_its_new_pod_has_the_rules_of_the_service() {
+    for gets_rules in [true, false] {
         let leader = RunningController::with_services(&["web"]);
-        let mut pods = mesh_pods("web", 1..=2);
-        pods.extend(mesh_pods("default.shop", [3]));
-        leader.handle.set_mesh_pods(pods.clone());
+        let set_new_pod = |served: &[&str]| {
+            let mut pod = fixtures::mesh_pod("runner", 3);
+            pod.served = Some(served.iter().map(|name| (*name).to_owned()).collect());
+            let mut pods = mesh_pods("web", 1..=2);
+            pods.insert(fixtures::address(3), Arc::new(pod));
+            leader.handle.set_mesh_pods(pods);
+        };
+        set_new_pod(&["preview"]);
         leader.wait_for_changes().await;
         leader.apply_slice_events([Event::Apply(slice("web-b", "web", [3]))]);
-        assert!(leader.changes_after(holds::SETTLE_TIME * 2).await.is_empty());
-        let mut wait = holds::MAX_HOLD;
-        if is_renamed {
-            let mut renamed = fixtures::mesh_pod("web", 3);
-            renamed.proxies[0].former_service = "default.shop".to_owned();
-            pods.insert(fixtures::address(3), Arc::new(renamed));
-            leader.handle.set_mesh_pods(pods);
-            assert!(leader.wait_for_changes().await.is_empty(), "the sidecar needs time");
-            wait = holds::SETTLE_TIME;
-        }
-        assert_eq!(summarize_updates(&leader.changes_after(wait).await), ["web +web-b"]);
+        assert!(leader.changes_after(holds::MAX_HOLD / 2).await.is_empty());
+        let changes = if gets_rules {
+            set_new_pod(&["preview", "web"]);
+            leader.wait_for_changes().await
+        } else {
+            leader.changes_after(holds::MAX_HOLD).await
+        };
+        assert_eq!(summarize_updates(&changes), ["web +web-b"]);
     }
 }
 

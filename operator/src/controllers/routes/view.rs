@@ -21,7 +21,7 @@ use lictor_operator_base::{claims::Naming, config::Config};
 use super::{
     changes::{RoutesByName, split_oversized_slice},
     compact::{CompactService, CompactSlice},
-    holds::Holds,
+    holds::{Holds, adds_unprepared_pod},
     join::ProxyLookup,
     mesh_pod::MeshPods,
     sidecar_pods::{PodReference, SidecarPods},
@@ -34,6 +34,8 @@ type MeshServicesByNamespace = BTreeMap<String, BTreeSet<String>>;
 pub(super) struct RouteInputs {
     naming: Naming,
     ignores_consul: bool,
+    /// Whether the servers store the protocols of ports.
+    supports_protocols: bool,
     /// The value is `None` for a Service without a spec.
     services: ObjectCache<Option<CompactService>>,
     /// The cached EndpointSlices. The value is `None` for a slice that belongs to no Service or
@@ -73,6 +75,7 @@ impl RouteInputs {
         Self {
             naming: Naming::configured(&config.inject),
             ignores_consul: config.inject.ignore_consul_annotations,
+            supports_protocols: false,
             services: ObjectCache::default(),
             slices: ObjectCache::default(),
             slices_by_service: BTreeMap::new(),
@@ -167,6 +170,19 @@ impl RouteInputs {
         keys.filter_map(|key| self.slices.known.get(key)?.as_ref())
     }
 
+    pub(super) fn set_supports_protocols(&mut self, is_supported: bool) {
+        if mem::replace(&mut self.supports_protocols, is_supported) != is_supported {
+            self.dirty.extend(self.services.known.keys().cloned());
+        }
+    }
+
+    /// Returns the revision of the gateways' backends, unless the route of one of them is delayed.
+    pub(super) fn complete_backend_revision(&self) -> Option<u64> {
+        let is_backend =
+            |key: &Key| self.gateway_backends.as_ref().is_some_and(|all| all.contains(key));
+        (!self.holds.services().any(is_backend)).then_some(self.backend_revision)
+    }
+
     /// Replaces the mesh pods, and queues the Services whose routes the difference affects.
     pub(super) fn set_mesh_pods(&mut self, pods: MeshPods) {
         let addresses = changed_addresses(&self.pods.take().unwrap_or_default(), &pods);
@@ -220,8 +236,10 @@ impl RouteInputs {
                 service.and_then(|service| self.build_route(&key, service, stored.get(&name)));
             let names_pods =
                 service.is_some_and(|service| !service.candidate_mesh_names.is_empty());
-            let is_held =
-                self.holds.delays(&key, route.as_ref().filter(|_| names_pods), stored.get(&name));
+            let is_early = route.as_ref().zip(self.pods.as_ref()).is_some_and(|(route, pods)| {
+                names_pods && adds_unprepared_pod(route, stored.get(&name), pods)
+            });
+            let is_held = self.holds.delays(&key, is_early);
             let uid = service.and_then(|service| service.uid.clone());
             (!is_held).then_some(DesiredRoute { name, uid, route })
         });
@@ -240,8 +258,8 @@ impl RouteInputs {
             })
     }
 
-    /// Builds the route of a Service. Returns `None` unless it is the backend of a gateway, or has
-    /// a cluster IP and leads to a mesh service.
+    /// Builds the route of a Service. Returns `None` unless it is the backend of a gateway, has
+    /// a cluster IP and leads to a mesh service, or selects pods with other names.
     fn build_route(
         &self,
         key: &Key,
@@ -251,7 +269,8 @@ impl RouteInputs {
         let proxies = ProxyLookup::new(self.pods.as_ref()?, stored);
         let is_backend =
             self.gateway_backends.as_ref().map_or(stored.is_some(), |all| all.contains(key));
-        if !is_backend && service.settings.cluster_ips.is_empty() {
+        let is_headless = service.settings.cluster_ips.is_empty();
+        if !is_backend && is_headless && service.candidate_mesh_names.is_empty() {
             return None;
         }
         let sidecar_pods = self.sidecar_pods.as_ref().filter(|_| is_backend);
@@ -274,8 +293,19 @@ impl RouteInputs {
         slices.sort_by(|a, b| a.name.cmp(&b.name));
         let mesh_service =
             find_mesh_service(service, &self.mesh_services).cloned().unwrap_or_default();
-        let route = ServiceRoute { mesh_service, slices, ..service.settings.clone() };
-        (is_backend || !route.mesh_services().is_empty()).then_some(route)
+        let mut route = ServiceRoute { mesh_service, slices, ..service.settings.clone() };
+        let proxies = || route.endpoints().flat_map(|endpoint| &endpoint.proxies);
+        let governs = |name: &&String| proxies().any(|proxy| proxy.selected_by.contains(name));
+        route.own_service =
+            service.candidate_mesh_names.iter().find(governs).cloned().unwrap_or_default();
+        if !self.supports_protocols {
+            route.ports.iter_mut().for_each(|port| port.protocol = None);
+        }
+        let is_needed = match is_headless {
+            true => !route.own_service.is_empty(),
+            false => !route.mesh_services().is_empty(),
+        };
+        (is_backend || is_needed).then_some(route)
     }
 }
 

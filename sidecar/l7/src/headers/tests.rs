@@ -13,7 +13,7 @@ fn head(version: Version, line: &str, headers: &[(&str, &str)]) -> Parts {
 
 /// Returns the sorted headers of the prepared request, or the class of its rejection.
 fn prepared(mut head: Parts) -> Result<Vec<String>, Class> {
-    prepare_request(&mut head, "web").map_err(|outcome| outcome.class)?;
+    prepare_request(&mut head, "web", false).map_err(|outcome| outcome.class)?;
     add_default_scheme(&mut head.headers);
     head.headers.remove(FORWARDED_PROTO).expect("the protocol is added");
     let line =

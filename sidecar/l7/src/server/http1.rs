@@ -67,7 +67,7 @@ impl<C: ConnectionRecord, R: RequestRecord> HttpServer<'_, C, R> {
             .max_header_size(dispatcher.max_header_bytes)
             .max_buf_size(dispatcher.max_header_bytes.max(MAX_HYPER_BUFFER_BYTES));
         // hyper's default equals the outbound limit, and needs no allocation.
-        if self.session.side == Side::Inbound {
+        if self.session.side == Side::Inbound || self.session.is_lenient {
             builder.max_headers(dispatcher.max_headers);
         }
         let service = service_fn(move |request| respond(&dispatcher, request));

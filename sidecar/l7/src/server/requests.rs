@@ -21,6 +21,9 @@ use crate::{
 /// Default limit for the headers of a request. Envoy has the same limits.
 const DEFAULT_MAX_HEADER_BYTES: usize = 60 << 10;
 const MAX_HEADERS: usize = 100;
+/// The limits on a lenient port. Go's server allows this size.
+const LENIENT_MAX_HEADER_BYTES: usize = 1 << 20;
+const LENIENT_MAX_HEADERS: usize = 1_000;
 /// Allowance for the headers that the calling sidecar and its routes add to a request.
 const ADDED_HEADER_BYTES: usize = 4 << 10;
 const ADDED_HEADERS: usize = 28;
@@ -60,6 +63,10 @@ impl<R: RequestRecord> Dispatcher<R> {
             0 => (MAX_HEADERS, DEFAULT_MAX_HEADER_BYTES),
             bytes => (MAX_HEADERS, bytes as usize),
         };
+        if session.is_lenient {
+            max_headers = LENIENT_MAX_HEADERS;
+            max_header_bytes = max_header_bytes.max(LENIENT_MAX_HEADER_BYTES);
+        }
         if session.side == Side::Inbound {
             max_headers += ADDED_HEADERS;
             max_header_bytes += ADDED_HEADER_BYTES;
@@ -120,7 +127,7 @@ impl<R: RequestRecord> Dispatcher<R> {
         // HTTP/2 clients send each cookie as a header of its own.
         let cookies = || head.headers.get_all(header::COOKIE).iter().count();
         if count > self.max_headers && count - cookies() > self.max_headers {
-            return too_large(format!("the request has more than {MAX_HEADERS} headers"));
+            return too_large(format!("the request has more than {} headers", self.max_headers));
         }
         let target_bytes = head.uri.path_and_query().map_or(0, |target| target.as_str().len());
         let sizes = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
@@ -134,7 +141,8 @@ impl<R: RequestRecord> Dispatcher<R> {
     }
 
     fn prepare(&self, head: &mut Parts) -> Result<(), Rejection> {
-        prepare_request(head, self.handler.default_host()).map_err(|outcome| (outcome, None))?;
+        prepare_request(head, self.handler.default_host(), self.session.is_lenient)
+            .map_err(|outcome| (outcome, None))?;
         if self.session.role() != Role::Gateway {
             add_default_scheme(&mut head.headers);
         }

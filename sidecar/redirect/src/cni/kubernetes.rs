@@ -104,8 +104,10 @@ pub fn parse_rules(text: &str) -> anyhow::Result<Rules> {
     // An empty list would leave all ports open.
     ensure!(!rules.open_ports.is_empty(), "openPorts lacks the sidecar's port");
     let networks = rules.excluded_networks.iter().map(|text| text.parse::<Network>());
+    let network_ports = rules.network_ports.iter().map(|text| text.parse());
     Ok(Rules {
         port: rules.outbound_port,
+        network_ports: network_ports.collect::<Result<_, _>>()?,
         excluded_networks: networks.collect::<Result<_, _>>()?,
         excluded_users: rules.excluded_users.into_iter().collect(),
         excluded_ports: rules.excluded_ports.into_iter().collect(),
@@ -189,6 +191,7 @@ mod tests {
             excluded_ports: vec![5432],
             excluded_networks: vec!["10.0.0.0/8".parse().unwrap()],
             open_ports: vec![20000],
+            network_ports: Vec::new(),
             plaintext_port: Some(15006),
             resolver: None,
         };

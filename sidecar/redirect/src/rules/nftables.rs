@@ -170,7 +170,16 @@ fn destination_field(address: IpAddr) -> (i32, u32, Vec<u8>) {
 
 /// Matches the IP family and the first `bits` of the destination address.
 pub(super) fn match_network(address: IpAddr, bits: u8) -> RuleExpression {
-    let (family, offset, mut first) = destination_field(address);
+    match_prefix(destination_field(address), bits)
+}
+
+/// Like [`match_network`], for the source address, which directly precedes the destination address.
+pub(super) fn match_source_network(address: IpAddr, bits: u8) -> RuleExpression {
+    let (family, offset, octets) = destination_field(address);
+    match_prefix((family, offset - octets.len() as u32, octets), bits)
+}
+
+fn match_prefix((family, offset, mut first): (i32, u32, Vec<u8>), bits: u8) -> RuleExpression {
     let mask = u128::MAX.checked_shl(128 - u32::from(bits)).unwrap_or(0).to_be_bytes();
     let mask = &mask[..first.len()];
     first.iter_mut().zip(mask).for_each(|(byte, mask)| *byte &= mask);

@@ -34,6 +34,7 @@ pub(crate) enum FailureReason {
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     pub(super) open_connections: usize,
+    pub(super) carries_http: bool,
     calls: u32,
     failures: Vec<(FailureReason, u32)>,
     /// The failures whose reasons do not fit into `failures`.
@@ -97,6 +98,7 @@ impl Counts {
             trailing_successes: self.trailing_successes,
             last_failure_run: self.last_failure_run,
             unmatched: self.unmatched,
+            carries_http: self.carries_http,
             open_connections: u32::try_from(self.open_connections).unwrap_or(u32::MAX),
             first_call_age_ms: self.first_call.map_or(0, age),
             last_success_age_ms: self.last_success.map(age),

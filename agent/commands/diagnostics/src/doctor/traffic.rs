@@ -1,11 +1,15 @@
 //! The checks of `lictor doctor` for failing calls and for targets without instances.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use lictor_api::{
+    list::join_first,
     peer_name,
     types::traffic::{
-        EmptyTarget, OVERFLOW_NAME, TrafficRow, TrafficStatus, TrafficSummary,
+        EmptyTarget, OVERFLOW_NAME, TrafficProtocol, TrafficRow, TrafficStatus, TrafficSummary,
         is_unidentified_caller,
     },
 };
@@ -41,7 +45,26 @@ pub(super) fn findings(
     if findings.is_empty() {
         findings.extend(summary.map(totals_finding));
     }
+    findings.extend(uncounted_requests_finding(rows));
     findings
+}
+
+/// Names the services whose failed requests would not show, because their protocol is TCP. That is
+/// a valid choice, so it is no warning.
+fn uncounted_requests_finding(rows: &[TrafficRow]) -> Option<Finding> {
+    let is_counted = |row: &TrafficRow| {
+        let mut http = rows.iter().filter(|other| other.protocol == TrafficProtocol::Http);
+        http.any(|other| other.source == row.source && other.destination == row.destination)
+    };
+    let carrying = rows.iter().filter(|row| row.carries_http && row.status != TrafficStatus::Idle);
+    let services = BTreeSet::from_iter(carrying.filter(|row| !is_counted(row)).map(dialed_service));
+    let text = format!(
+        "the connections to {} carry HTTP, but their requests and errors are not counted; add \
+         `appProtocol: http` to the port of the Kubernetes Service, or `Protocol = \"http\"` to the \
+         service-defaults (grpc for gRPC)",
+        join_first(&services, MAX_LISTED)
+    );
+    (!services.is_empty()).then(|| Finding::ok(TRAFFIC, text))
 }
 
 fn missing_evidence<T>(evidence: &Evidence<T>) -> Option<Finding> {

@@ -302,3 +302,15 @@ fn only_a_terminating_gateway_gets_the_names_that_its_entry_links() {
         assert_eq!(owner.service_name(&state, "billing").as_deref(), Some("public"));
     }
 }
+
+#[test]
+fn alias_grants_no_identity() {
+    let mut state = state_with_claims();
+    for mut alias in [instance("payments"), proxy("payments")] {
+        alias["Service"]["Meta"]["k8s-pod-identity"] = json!("web");
+        register(&mut state, &alias);
+    }
+    assert_eq!(found(&state), (None, None, Vec::new()));
+    register(&mut state, &identity_only_proxy("web"));
+    assert_eq!(found(&state).1.as_deref(), Some("web-0-web-sidecar-proxy"));
+}

@@ -21,7 +21,7 @@ use lictor_config::files;
 use lictor_core::{
     acl::Access,
     fsm::{Command, ConfigEntryCommand},
-    state::{ConfigEntries, State, Topic, WatchSet},
+    state::{State, Topic, WatchSet},
 };
 use lictor_filter::Filter;
 use lictor_mesh::{
@@ -196,7 +196,7 @@ pub(super) async fn list_unapplied(cx: Context, request: Request) -> Result<Resp
     })?;
     let (state, viewer) = (cx.agent.store.snapshot(), cx.viewer()?);
     let report = pool::run(|| {
-        let mut report = review_entries(&stored, &readable, MAX_REVIEW_TIME);
+        let mut report = review_entries(&state, &readable, MAX_REVIEW_TIME);
         let inspection = Inspection {
             state: &state,
             datacenter: cx.agent.forwarder.datacenter(),
@@ -215,19 +215,15 @@ pub(super) async fn list_unapplied(cx: Context, request: Request) -> Result<Resp
 }
 
 /// Validates entries for at most `limit`. The remaining entries get only the cheap checks.
-fn review_entries(
-    stored: &ConfigEntries,
-    readable: &[&Arc<ConfigEntry>],
-    limit: Duration,
-) -> Report {
+fn review_entries(state: &State, readable: &[&Arc<ConfigEntry>], limit: Duration) -> Report {
     let started = Instant::now();
     let mut report = Report::default();
     for entry in readable {
         let review = if started.elapsed() < limit {
-            validation::review_stored_entry(stored, entry)
+            validation::review_stored_entry(state, entry)
         } else {
             report.unchecked += 1;
-            validation::unapplied_settings(stored, entry)
+            validation::unapplied_settings(&state.config_entries, entry)
         };
         report.entries.extend(review);
     }
@@ -389,7 +385,7 @@ mod tests {
         let router = json!({"Kind": SERVICE_ROUTER, "Name": "web", "Routes": routes});
         let router = Arc::new(ConfigEntry::read(router).unwrap());
         let review = |limit| {
-            let report = review_entries(&ConfigEntries::default(), &[&router], limit);
+            let report = review_entries(&State::default(), &[&router], limit);
             (report.entries.len(), report.unchecked)
         };
         assert_eq!(review(Duration::MAX), (1, 0));

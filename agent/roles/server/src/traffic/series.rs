@@ -122,11 +122,13 @@ pub(super) struct Series {
     last_activity: Option<Millis>,
     /// The ID of a round, and the open connections in its answers.
     open: (u64, u64),
+    carries_http: bool,
 }
 
 impl Series {
     pub(super) fn add(&mut self, reported: &v1::Series, origin: Origin, now: Millis) {
         let Origin { sidecar, round, sent } = origin;
+        self.carries_http |= reported.carries_http;
         if reported.open_connections > 0 {
             self.last_activity = self.last_activity.max(Some(sent));
             if round != 0 {
@@ -231,6 +233,7 @@ impl Series {
             total,
             recent,
             open_connections,
+            carries_http: self.carries_http,
             ..TrafficRow::default()
         }
     }

@@ -279,8 +279,16 @@ impl Window {
                 true => time - MAX_CALLER_LAG,
                 false => time + MAX_CALLER_LAG,
             });
-            let mut side =
-                if destination.last_activity > caller_counts_until { destination } else { caller };
+            // A call to a pod's address is a connection for the caller. If that connection works, only
+            // the destination knows whether its requests do.
+            let hides_requests = destination.series.iter().any(|(_, labels, _)| labels.is_http)
+                && destination.last_activity
+                    >= caller.last_activity.map(|time| time - MAX_CALLER_LAG)
+                && caller.series.iter().all(|(_, labels, series)| {
+                    !labels.is_http && series.to_row(round, start, now).recent.errors == 0
+                });
+            let is_better = hides_requests || destination.last_activity > caller_counts_until;
+            let mut side = if is_better { destination } else { caller };
             side.series.sort_by_key(|(_, it, _)| {
                 (&it.subset, &it.route, &it.gateway, &it.upstream, it.is_http)
             });

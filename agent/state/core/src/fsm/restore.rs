@@ -104,6 +104,9 @@ pub fn feature_level(saved: &State) -> u32 {
     if saved.acl.deleted_initial_secrets().next().is_some() {
         return INITIAL_TOKEN_LEVEL;
     }
+    if saved.service_routes.has_selections() {
+        return lictor_api::types::kubernetes::SELECTION_LEVEL;
+    }
     if level >= FAILURE_MODE_LEVEL {
         return level;
     }

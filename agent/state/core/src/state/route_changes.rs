@@ -43,7 +43,7 @@ fn wake_callers(
     for AttachedRecord { route, .. } in routes.of(parent) {
         let backends =
             route.backends.iter().filter_map(|it| services.get(&parent.sibling(&it.service)));
-        for name in backends.chain([stored]).flat_map(|it| &it.mesh_services) {
+        for name in backends.chain([stored]).flat_map(|stored| stored.names()) {
             change.touch(Topic::Connect(name.clone()));
         }
         if is_open_to_all(services, parent, route) {

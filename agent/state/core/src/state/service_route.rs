@@ -1,7 +1,10 @@
 //! The table of Service routes. The Kubernetes operator writes the routes, and transparent proxies
 //! use them to route connections as Kubernetes does.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use imbl::{OrdMap, OrdSet};
 use lictor_api::{
@@ -25,12 +28,15 @@ pub struct StoredRoute {
     pub route: ServiceRoute,
     /// Derived from `route`, and therefore not stored in snapshots.
     pub mesh_services: BTreeSet<Folded<ServiceName>>,
+    /// For each of `mesh_services`, the Services with other names that select some of its pods.
+    /// Derived too.
+    pub selected_by: BTreeMap<Folded<ServiceName>, BTreeSet<Folded<ServiceName>>>,
 }
 
 /// The routes of all Kubernetes clusters.
 ///
-/// A change wakes the watchers of [`Topic::Connect`] for each mesh service of the old and the new
-/// route, and those of [`RouteKey::endpoints_topic`]. Some changes also wake the watchers of
+/// A change wakes the watchers of [`Topic::Connect`] for each of [`StoredRoute::names`] of the old
+/// and the new route, and those of [`RouteKey::endpoints_topic`]. Some changes also wake the watchers of
 /// [`RouteKey::destination_topic`]. The table has no modification index, because no blocking query
 /// returns routes.
 #[derive(Debug, Clone, Default)]
@@ -60,7 +66,12 @@ impl ServiceRoutes {
             .map(|(key, stored)| (key, &**stored))
     }
 
-    /// Returns the keys of the routes that lead to a mesh service, in all Kubernetes clusters.
+    pub(crate) fn has_selections(&self) -> bool {
+        self.rows.values().any(|stored| stored.route.has_selections())
+    }
+
+    /// Returns the keys of the routes that lead to the pods of a mesh service, in all Kubernetes
+    /// clusters.
     pub fn leading_to<'a>(
         &'a self,
         service: &Folded<ServiceName>,
@@ -105,7 +116,7 @@ impl ServiceRoutes {
     fn remove_row(&mut self, change: &mut Change<'_>, key: &RouteKey) {
         let Some(old) = self.rows.remove(key) else { return };
         old.wake_watchers(change, key);
-        for service in &old.mesh_services {
+        for service in old.names() {
             let Some(keys) = self.by_service.get_mut(service) else { continue };
             keys.remove(key);
             if keys.is_empty() {
@@ -115,7 +126,7 @@ impl ServiceRoutes {
     }
 
     fn insert(&mut self, key: RouteKey, stored: Arc<StoredRoute>) {
-        for service in &stored.mesh_services {
+        for service in stored.names() {
             self.by_service.entry(service.clone()).or_default().insert(key.clone());
         }
         self.rows.insert(key, stored);
@@ -160,19 +171,39 @@ impl StoredRoute {
     fn new(route: ServiceRoute) -> Self {
         let names = route.mesh_services();
         let mesh_services = names.iter().map(|name| Folded::from_mixed_case(name)).collect();
-        Self { route, mesh_services }
+        let proxies = route.endpoints().flat_map(|endpoint| &endpoint.proxies);
+        let pairs = proxies
+            .flat_map(|proxy| proxy.selected_by.iter().map(move |other| (&proxy.service, other)));
+        let mut selected_by = BTreeMap::<_, BTreeSet<_>>::new();
+        for (service, other) in BTreeSet::from_iter(pairs) {
+            let others = selected_by.entry(Folded::from_mixed_case(service)).or_default();
+            others.insert(Folded::from_mixed_case(other));
+        }
+        Self { route, mesh_services, selected_by }
+    }
+
+    /// Returns the names whose intentions can admit a caller of the route. A name may repeat.
+    pub fn names(&self) -> impl Iterator<Item = &Folded<ServiceName>> {
+        self.mesh_services.iter().chain(self.selected_by.values().flatten())
+    }
+
+    /// Returns [`ServiceRoute::own_service`], unless it is empty.
+    pub fn own_service(&self) -> Option<&Folded<ServiceName>> {
+        let mut others = self.selected_by.values().flatten();
+        others.find(|name| name.as_str().eq_ignore_ascii_case(&self.route.own_service))
     }
 
     fn has_same_destination(&self, other: &Self) -> bool {
         let has_endpoints = |stored: &Self| stored.route.endpoints().next().is_some();
         self.mesh_services == other.mesh_services
             && self.route.mesh_service == other.route.mesh_service
+            && self.route.own_service == other.route.own_service
             && has_endpoints(self) == has_endpoints(other)
     }
 
     fn wake_watchers(&self, change: &mut Change<'_>, key: &RouteKey) {
         change.touch(key.endpoints_topic());
-        for service in &self.mesh_services {
+        for service in self.names() {
             change.touch(Topic::Connect(service.clone()));
         }
     }

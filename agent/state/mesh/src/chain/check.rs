@@ -21,14 +21,23 @@ use lictor_core::{
 
 use super::{CompiledChain, Location, Node, TCP, compile, http_advice, is_http, protocol, reject};
 
+/// Returns whether the `appProtocol` of a Kubernetes Service gives a TCP service an HTTP port.
+pub(crate) type DeclaresHttp<'a> = &'a dyn Fn(&str) -> bool;
+
 /// The config entry kinds that become nodes of a discovery chain.
 static NODE_KINDS: [&str; 3] = [SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER];
 
 /// Checks that the config entries would still be consistent after applying `command`.
+/// `declares_http` is a [`DeclaresHttp`] that also gets the state after the command, and whether the
+/// service's stored intentions already rely on an `appProtocol`.
 ///
 /// # Errors
 /// [`InvalidEntry::Rule`] if the entries would conflict with each other.
-pub(crate) fn check_change(state: &State, command: &Command) -> Result<(), InvalidEntry> {
+pub(crate) fn check_change(
+    state: &State,
+    command: &Command,
+    declares_http: impl Fn(&State, &str, bool) -> bool,
+) -> Result<(), InvalidEntry> {
     let (kind, name) = match command {
         Command::ConfigEntry(command) => match &**command {
             ConfigEntryCommand::Upsert { entry, .. } => (entry.kind(), entry.name()),
@@ -48,7 +57,22 @@ pub(crate) fn check_change(state: &State, command: &Command) -> Result<(), Inval
         command.clone(),
         &mut ChangedTopics::default(),
     );
-    EntryChange { kind, name, entries: &next_state.config_entries }.check()
+    let declares_http = |service: &str| {
+        let stored = state.config_entries.intentions_for(service);
+        let was_declared = stored.is_some_and(|entry| feature_needing_http(entry).is_some())
+            && !is_http(&protocol(&state.config_entries, service));
+        declares_http(&next_state, service, was_declared)
+    };
+    let entries = &next_state.config_entries;
+    EntryChange { kind, name, entries, declares_http: &declares_http }.check()
+}
+
+/// Returns the part of `entry` that needs an HTTP protocol, if any.
+fn feature_needing_http(entry: &ServiceIntentions) -> Option<&'static str> {
+    if entry.sources.iter().any(|source| !source.permissions.is_empty()) {
+        return Some("L7 intentions permissions");
+    }
+    entry.jwt.as_ref().map(|_| "a JWT requirement")
 }
 
 /// Checks one stored entry against the others. Unlike [`check_change`], it does not report the
@@ -57,8 +81,9 @@ pub(crate) fn check_change(state: &State, command: &Command) -> Result<(), Inval
 pub(crate) fn check_stored(
     entries: &ConfigEntries,
     entry: &ConfigEntry,
+    declares_http: DeclaresHttp<'_>,
 ) -> Result<(), InvalidEntry> {
-    let change = EntryChange { kind: entry.kind(), name: entry.name(), entries };
+    let change = EntryChange { kind: entry.kind(), name: entry.name(), entries, declares_http };
     match entry {
         ConfigEntry::ServiceIntentions(intentions) => {
             change.check_intention_protocol(intentions)?;
@@ -88,6 +113,7 @@ struct EntryChange<'a> {
     kind: &'a str,
     name: &'a str,
     entries: &'a ConfigEntries,
+    declares_http: DeclaresHttp<'a>,
 }
 
 impl EntryChange<'_> {
@@ -119,14 +145,14 @@ impl EntryChange<'_> {
     }
 
     fn check_intention_protocol(&self, entry: &ServiceIntentions) -> Result<(), InvalidEntry> {
-        let feature = if entry.sources.iter().any(|source| !source.permissions.is_empty()) {
-            "L7 intentions permissions"
-        } else if entry.jwt.is_some() {
-            "a JWT requirement"
-        } else {
-            return Ok(());
-        };
-        require_http(&entry.name, &self.chain(&entry.name)?.protocol, feature)
+        let Some(feature) = feature_needing_http(entry) else { return Ok(()) };
+        let own_protocol = protocol(self.entries, &entry.name);
+        let checked = require_http(&entry.name, &self.chain(&entry.name)?.protocol, feature);
+        checked.or_else(|error| {
+            (!is_http(&own_protocol) && (self.declares_http)(&entry.name))
+                .then_some(())
+                .ok_or(error)
+        })
     }
 
     fn check_rate_limits(&self) -> Result<(), InvalidEntry> {
@@ -314,7 +340,7 @@ mod tests {
         let restored = State::from_snapshot(&state.to_snapshot().unwrap()).unwrap();
         for entries in [&state.config_entries, &restored.config_entries] {
             let checked = |kind, name| -> Vec<String> {
-                let changed = EntryChange { kind, name, entries };
+                let changed = EntryChange { kind, name, entries, declares_http: &|_| false };
                 changed
                     .affected_entries(SERVICE_ROUTER)
                     .iter()

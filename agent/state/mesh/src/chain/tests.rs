@@ -13,7 +13,7 @@ fn apply_entries(entries: &[Value]) -> Result<State, String> {
     for entry in entries {
         let entry = ConfigEntry::read(entry.clone()).map_err(|error| error.to_string())?;
         let command = upsert_command(entry);
-        check_change(&state, &command).map_err(|error| error.to_string())?;
+        check_change(&state, &command, |_, _, _| false).map_err(|error| error.to_string())?;
         apply(&mut state, command);
     }
     Ok(state)

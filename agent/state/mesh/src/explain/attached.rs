@@ -93,7 +93,7 @@ fn may_call_backend(
     let backends =
         routes.backends().filter_map(|it| state.service_routes.get(&parent.sibling(&it.service)));
     backends
-        .flat_map(|it| &it.mesh_services)
+        .flat_map(|stored| stored.names())
         .any(|name| may_send(&state.config_entries, &source, name.as_str(), default_allow))
 }
 
@@ -128,7 +128,10 @@ fn find_services(state: &State, cluster: &str, destination: &str) -> Vec<RouteKe
 
 fn has_name(state: &State, service: &RouteKey, name: &str) -> bool {
     let stored = state.service_routes.get(service);
-    stored.is_some_and(|it| it.route.mesh_service.eq_ignore_ascii_case(name))
+    stored.is_some_and(|stored| {
+        let own = [&stored.route.mesh_service, &stored.route.own_service];
+        own.iter().any(|own| own.eq_ignore_ascii_case(name))
+    })
 }
 
 /// Returns the first label and the port of a `host` header.

@@ -95,6 +95,8 @@ pub(crate) struct ServiceBackend {
     pub(crate) tls: Option<Arc<BackendTls>>,
     /// The mesh services whose pods the gateway may use, in lower case.
     pub(crate) mesh_services: Vec<String>,
+    /// Whether the discovery chain of the backend's service applies to all pods.
+    pub(crate) follows_chain: bool,
 }
 
 impl From<BackendProtocol> for PortProtocol {

@@ -92,6 +92,13 @@ pub(crate) fn convert_request_rules(
     })
 }
 
+/// Returns whether `rules` refuse some requests explicitly, so that another Service's allow must not
+/// replace them.
+pub(crate) fn restricts_requests(rules: &v1::HttpIntention) -> bool {
+    rules.jwt.is_some()
+        || rules.permissions.iter().any(|permission| !permission.allow || permission.jwt.is_some())
+}
+
 /// COMPAT: the first release stored permissions without validating them.
 pub(crate) fn convert_permissions(
     stored: &[IntentionPermission],

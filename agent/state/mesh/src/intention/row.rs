@@ -87,6 +87,12 @@ impl<'a> IntentionRef<'a> {
         !self.source.permissions.is_empty() || self.may_allow() && self.jwt().is_some()
     }
 
+    /// Returns whether this intention has a JWT requirement or a permission that denies.
+    pub(super) fn restricts_requests(self) -> bool {
+        let rules = super::convert_request_rules(self, false);
+        rules.is_some_and(|rules| rules.as_ref().map_or(true, super::restricts_requests))
+    }
+
     /// Returns the JWT requirement of the config entry, unless it names no provider.
     fn jwt(self) -> Option<&'a JwtRequirement> {
         self.entry.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty())

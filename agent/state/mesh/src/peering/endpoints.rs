@@ -19,7 +19,7 @@ use crate::{chain, routing::SubsetFilter, server_name::peer_server_name};
 /// behind it, and any other endpoint has [`DIRECT`]. Consul sets neither.
 pub const BACKENDS_META: &str = "lictor-backends";
 pub(super) const DIRECT: &str = "direct";
-/// Only the letter case of the registrations adds identities.
+/// Only aliases and the letter case of the registrations add identities.
 const MAX_SPELLINGS: usize = 7;
 
 pub struct MeshExport<'a> {
@@ -48,7 +48,7 @@ pub fn mesh_export<'a>(
     let direct = targets.direct.as_ref().or(serving.first())?;
     let service = Some(direct.service.as_str()).filter(|it| is_service_name(it))?;
     let spellings = state.catalog.connect_instances(service);
-    let spellings = spellings.filter_map(|it| it.service.mesh_destination());
+    let spellings = spellings.filter_map(|it| it.service.endpoint_identity());
     let linked = state.catalog.link(service).map(|it| it.name.as_str());
     let mut spellings = BTreeSet::from_iter(spellings.chain(linked));
     if spellings.is_empty() {

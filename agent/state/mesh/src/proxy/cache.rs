@@ -142,6 +142,7 @@ pub(super) struct ChainKey {
     pub(super) supports_http: bool,
     pub(super) supports_sni: bool,
     pub(super) supports_peering: bool,
+    pub(super) supports_port_rules: bool,
 }
 
 pub(super) struct ChainInputs {
@@ -195,6 +196,7 @@ pub(super) enum UpstreamKey {
     Chain { chain: ChainKey, locality: Option<Locality>, viewer: Option<RestrictedViewer> },
     PreparedQuery { id: String, chain: ChainKey, viewer: Option<RestrictedViewer> },
     PodAddresses { service: Folded<ServiceName>, viewer: Option<RestrictedViewer> },
+    SelectedPods(RouteKey),
     MeshGatewayBackend(TargetKey),
     RouteBackend { ports: Box<ServicePortsKey>, backend: BackendReference },
 }
@@ -222,6 +224,8 @@ pub(super) struct ServicePortsKey {
     pub(super) locality: Option<Locality>,
     pub(super) allows_plaintext: bool,
     pub(super) supports_http_target_ports: bool,
+    /// Whether the `appProtocol` of the Service's ports applies although the service is TCP.
+    pub(super) is_lenient: bool,
 }
 
 /// The upstream for some addresses of one port of a Kubernetes Service.

@@ -12,11 +12,11 @@ use std::{
     time::Duration,
 };
 
-use lictor_api::{SpiffeId, mesh::v1};
+use lictor_api::{SpiffeId, mesh::v1, types::kubernetes::PortProtocol};
 use lictor_core::state::CertificateAuthority;
 
 use super::shared_list::SharedList;
-use crate::{chain::DEFAULT_CONNECT_TIMEOUT, remote::RemoteProblem};
+use crate::{chain::DEFAULT_CONNECT_TIMEOUT, remote::RemoteProblem, routing::route_to_service};
 
 /// The default connect timeout of a TCP upstream without a resolver.
 const PLAIN_TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +68,7 @@ impl Upstream {
 
     /// Returns the connect timeout of one of the upstream's clusters.
     pub fn connect_timeout(&self, cluster: &Cluster) -> Duration {
-        let default = match self.resolved.routes.is_empty() {
+        let default = match self.resolved.routes.iter().all(|route| route.is_lenient) {
             true => PLAIN_TCP_CONNECT_TIMEOUT,
             false => DEFAULT_CONNECT_TIMEOUT.0,
         };
@@ -132,6 +132,15 @@ pub(crate) struct UpstreamHashes {
 impl ResolvedUpstream {
     pub(super) fn clusters(&self) -> impl Iterator<Item = &Cluster> {
         iter::once(&self.own).chain(self.others.values())
+    }
+
+    /// Gives a TCP upstream the route for a port that declares `protocol`.
+    pub(super) fn declare_protocol(&mut self, service: &str, protocol: PortProtocol) {
+        if self.routes.is_empty() {
+            let route = route_to_service(service, protocol.as_str());
+            let route = route.map(|route| v1::Route { is_lenient: true, ..route });
+            self.routes = Vec::from_iter(route).into();
+        }
     }
 
     pub(super) fn endpoint_count(&self) -> usize {
@@ -277,7 +286,7 @@ pub struct GatewayHop {
     pub backend_count: u32,
     /// Changes with the instances and gateways behind a mesh gateway.
     pub backend_hash: u64,
-    /// Further identities that the endpoint of a peer may present.
+    /// Further identities that the instances behind the gateway may present.
     pub other_spiffe_ids: Arc<[String]>,
     /// The roots that verify the endpoint of a peer, as PEM.
     pub peer_roots: Option<Arc<str>>,

@@ -200,7 +200,7 @@ pub(super) fn is_visible(viewer: Option<&Caller>, instance: &Instance<'_>) -> bo
 
 /// Converts a catalog instance to an endpoint. Returns `None` if the instance is not in the mesh.
 fn endpoint(instance: Instance<'_>, trust_domain: &str, datacenter: &str) -> Option<Endpoint> {
-    let service = instance.service.mesh_destination()?;
+    let service = instance.service.endpoint_identity()?;
     let spiffe_id = SpiffeId::service(trust_domain, datacenter, service).to_string();
     Some(Endpoint { spiffe_id, ..address_of(instance, false) })
 }

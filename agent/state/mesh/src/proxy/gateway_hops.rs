@@ -129,7 +129,11 @@ impl<'a> MeshGateways<'a> {
             gateways.iter().for_each(|gateway| address_of(*gateway, true).hash(&mut backends));
             gateways = self.healthy(self.local, self.reader.datacenter)?;
         }
+        // The pods of a Kubernetes Service can have different names.
+        let others = instances.iter().map(|instance| &instance.spiffe_id);
+        let others = std::collections::BTreeSet::from_iter(others.filter(|id| *id != spiffe_id));
         let route = GatewayHop {
+            other_spiffe_ids: others.into_iter().cloned().collect(),
             server_name: server_name(
                 service.as_str(),
                 subset,

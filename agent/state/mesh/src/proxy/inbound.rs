@@ -10,7 +10,7 @@ use lictor_api::{
     types::{
         catalog::{ConnectProxyConfig, ExposePath, NodeService},
         config_entry::MESH,
-        kubernetes::{PodSettings, PortProtocols},
+        kubernetes::PodSettings,
     },
 };
 use lictor_core::state::{State, Topic, WatchSet};
@@ -21,7 +21,7 @@ use super::{
     inbound_config::{Application, ExposedPath, InboundListener, Pod},
     settings::OpaqueConfig,
 };
-use crate::plaintext::is_permissive;
+use crate::{plaintext::is_permissive, selection};
 
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const DEFAULT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,7 +67,7 @@ pub(super) fn compile(
 }
 
 fn compile_pod(state: &State, registered: &NodeService) -> Option<Pod> {
-    let mut settings = PodSettings::of(registered)?;
+    let (mut settings, entries) = (PodSettings::of(registered)?, &state.config_entries);
     let declared_ports = Vec::from_iter(settings.declared_ports());
     let service_only = settings.service_only_ports(registered.proxy.local_service_port);
     settings.service_ports.retain(|port| !service_only.contains(port));
@@ -79,10 +79,10 @@ fn compile_pod(state: &State, registered: &NodeService) -> Option<Pod> {
         pod_ip_only_ports: Vec::from_iter(service_only),
         declared_ports,
         declared_ranges: settings.port_ranges,
-        port_protocols: PortProtocols::of(registered),
+        port_protocols: selection::port_protocols(entries, registered),
         default_port_only: serves_default_port_only(registered),
         reports_refusals: false,
-        is_permissive: is_permissive(state, &registered.proxy.destination_service_name),
+        is_permissive: is_permissive(state, &selection::settings_service(entries, registered)),
     })
 }
 

@@ -1,5 +1,7 @@
 //! Compiles the authorization policy for a service's inbound connections and requests.
 
+mod ports;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
@@ -12,6 +14,7 @@ use lictor_api::{
 };
 use lictor_core::state::{Folded, State, Topic, WatchSet, catalog::revoked::RevokedPods};
 
+pub use self::ports::PortPolicy;
 use super::jwt_providers;
 use crate::{
     intention::{self, ANY, IntentionRef},
@@ -27,6 +30,8 @@ pub type Revocations = OrdMap<Folded<ServiceName>, RevokedPods>;
 pub struct Policy {
     /// Ordered by descending precedence. The first rule that matches decides.
     pub rules: Vec<Rule>,
+    /// The rules that replace `rules` on some ports of a pod.
+    pub ports: Vec<PortPolicy>,
     /// Whether a connection is allowed if no rule matches.
     pub default_allow: bool,
     /// The usable providers that the rules refer to.
@@ -62,6 +67,8 @@ pub struct Rule {
     pub http: Option<v1::HttpIntention>,
     /// Whether the rule denies `NAME-sidecar-proxy` only because `NAME` has rules for requests.
     pub follows_permissions: bool,
+    /// How narrow the intention's destination is: 2 for a service, 1 for a namespace, 0 for `*`.
+    pub destination_rank: u8,
 }
 
 impl Rule {
@@ -110,7 +117,8 @@ impl Policy {
         let request_rules = all_rules.filter_map(|rule| rule.http.as_ref());
         let jwt_providers = jwt_providers::compile(&state.config_entries, topics, request_rules);
         let has_had_peers = state.peerings.index() > 0;
-        Self { rules, default_allow, jwt_providers, revocations, peers, has_had_peers }
+        let ports = Vec::new();
+        Self { rules, ports, default_allow, jwt_providers, revocations, peers, has_had_peers }
     }
 
     /// Compiles a mesh gateway's policy for the routes to `targets`. Their own proxies decide each
@@ -212,6 +220,8 @@ fn compile_rules(
     };
     let (mut rules, mut has_unlisted) = (Vec::with_capacity(intentions.len()), false);
     for of_entry in intentions.chunk_by(|a, b| a.entry.name == b.entry.name) {
+        let destination_rank = intention::narrowness(&of_entry[0].entry.name);
+        let deny = |source: &str, precedence| Rule { destination_rank, ..deny(source, precedence) };
         if peer_name::split(&of_entry[0].source.name).0.is_empty() {
             let unlisted = intention::unlisted_names(state, topics, of_entry[0].entry);
             has_unlisted |= !unlisted.is_empty();
@@ -241,22 +251,30 @@ fn compile_rules(
 
 /// Returns rules that allow a source if any of `lists` may allow it.
 fn unite_rules(lists: &[Vec<Rule>], default_allow: bool) -> Vec<Rule> {
+    combine_rules(&Vec::from_iter(lists.iter().map(Vec::as_slice)), |deciding| {
+        let allow = deciding.iter().any(|rule| rule.map_or(default_allow, Rule::may_allow));
+        Rule { allow, ..Rule::default() }
+    })
+}
+
+/// Returns one rule for each source in `lists`, the narrowest first. `combine` gets the rule that
+/// decides for the source in each list.
+fn combine_rules(lists: &[&[Rule]], combine: impl Fn(&[Option<&Rule>]) -> Rule) -> Vec<Rule> {
     let first_positions = Vec::from_iter(lists.iter().map(|rules| {
         let numbered = rules.iter().enumerate().rev();
-        BTreeMap::from_iter(numbered.map(|(at, it)| (it.source.to_ascii_lowercase(), at)))
+        BTreeMap::from_iter(numbered.map(|(at, rule)| (rule.source.to_ascii_lowercase(), at)))
     }));
     let sources = BTreeSet::from_iter(first_positions.iter().flat_map(BTreeMap::keys));
-    let unite = |source: &String| {
-        let allow = lists.iter().zip(&first_positions).any(|(rules, positions)| {
-            let first =
-                patterns_matching(source).filter_map(|it| positions.get(&*it).copied()).min();
-            first.map_or(default_allow, |at| rules[at].may_allow())
+    let mut combined = Vec::from_iter(sources.into_iter().map(|source| {
+        let deciding = lists.iter().zip(&first_positions).map(|(rules, positions)| {
+            let matching = patterns_matching(source).filter_map(|name| positions.get(&*name));
+            matching.min().map(|at| &rules[*at])
         });
-        // A narrower source matches more patterns.
-        let precedence = patterns_matching(source).fold(0, |count, _| count + 1);
-        Rule { source: source.clone(), allow, precedence, ..Rule::default() }
-    };
-    sources.into_iter().map(unite).collect()
+        let precedence = u32::from(intention::narrowness(source)) + 1;
+        Rule { source: source.clone(), precedence, ..combine(&Vec::from_iter(deciding)) }
+    }));
+    combined.sort_by_key(|rule| std::cmp::Reverse(rule.precedence));
+    combined
 }
 
 /// The certificate with which a mesh gateway vouches has no service, so its pods are listed for `*`.

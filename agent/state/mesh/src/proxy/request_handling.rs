@@ -10,7 +10,7 @@ use lictor_api::{
     envoy_settings::LISTENER_TRACING_KEY,
     mesh::v1::{self, UpstreamRequest},
     types::{
-        catalog::ConnectProxyConfig,
+        catalog::{ConnectProxyConfig, NodeService},
         config_entry::{
             GLOBAL, HttpRouteMatch, MESH, MeshConfig, ProxyDefaults, RouteRateLimit,
             ServiceDefaults,
@@ -28,6 +28,7 @@ use super::{
 use crate::{
     central,
     normalization::{max_header_bytes, request_normalization},
+    selection,
 };
 
 const DEFAULT_SAMPLE_PERCENT: f64 = 1.0;
@@ -37,6 +38,8 @@ const DEFAULT_SAMPLE_PERCENT: f64 = 1.0;
 pub struct RequestHandling {
     /// `None` if the application's protocol is TCP.
     pub inbound_http: Option<v1::InboundHttp>,
+    /// Set instead of `inbound_http` if the service is TCP, but some ports of its pod are HTTP.
+    pub lenient_http: Option<v1::InboundHttp>,
     /// The settings for both directions. `None` selects the defaults.
     pub settings: Option<v1::HttpSettings>,
     pub external_authorization: Vec<v1::ExternalAuthorization>,
@@ -66,6 +69,25 @@ impl RequestHandling {
             external_authorization::compile(entries, service, inbound_http.is_some(), upstreams);
         let outbound = Self::outbound_only(entries, OpaqueConfig(&config));
         Self { inbound_http, external_authorization, ..outbound }
+    }
+
+    /// Adds the settings for the HTTP ports of a TCP service's pod. An authorization service expects
+    /// connections there, so it keeps all ports TCP.
+    pub(crate) fn add_lenient_ports(
+        &mut self,
+        entries: &ConfigEntries,
+        service: &str,
+        proxy: &NodeService,
+    ) {
+        if self.inbound_http.is_none()
+            && self.external_authorization.is_empty()
+            && selection::has_http_port(&selection::port_protocols(entries, proxy))
+        {
+            let config = central::merged_config(entries, service, Some(&proxy.proxy.config));
+            let http =
+                compile_inbound_http(entries, service, v1::Protocol::Http, OpaqueConfig(&config));
+            self.lenient_http = Some(http);
+        }
     }
 
     /// Compiles the settings of a proxy that has no application behind it.

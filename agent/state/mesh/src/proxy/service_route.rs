@@ -8,13 +8,13 @@ use std::{
 
 use lictor_api::{
     SpiffeId,
-    contract::META_K8S_CLUSTER,
+    contract::{META_K8S_CLUSTER, POD_PROXY_PORT},
     names::fold,
     types::{
         catalog::NodeService,
         kubernetes::{
-            EndpointProxy, EndpointState, NamedPort, PodSettings, RouteName, ServiceRoute,
-            SliceEndpoint,
+            EndpointProxy, EndpointState, NamedPort, PodSettings, PortProtocol, RouteName,
+            ServiceRoute, SliceEndpoint,
         },
     },
 };
@@ -57,6 +57,8 @@ pub(crate) struct PortRoute<'a> {
     /// Whether all traffic goes to the default port of a pod with a sidecar. This is also true for
     /// a Service without endpoints.
     pub(crate) leads_to_default_port: bool,
+    /// The HTTP protocol that the Service declares for the port.
+    pub(super) protocol: Option<PortProtocol>,
     /// The ready and terminating endpoints that the caller may connect to.
     backends: Vec<Backend<'a>>,
     is_node_local: bool,
@@ -114,7 +116,8 @@ impl<'a> PortRoute<'a> {
                 .is_none_or(|it| options.allowed.contains(&*fold(&it.service)))
         });
         let leads_to_default_port = leads_to_default_port(service, port, options);
-        Self { leads_to_default_port, backends, is_node_local: false, options }
+        let protocol = port.protocol;
+        Self { leads_to_default_port, protocol, backends, is_node_local: false, options }
     }
 
     /// Returns the port `number` of a route's backend. A dual-stack Service lists each pod twice, so
@@ -278,6 +281,38 @@ pub(super) fn compile_port_routes<'a>(
         }
     }
     routes
+}
+
+/// Returns the pods that a Service selects under another name, whatever their state, as endpoints
+/// that are reached by their own addresses.
+pub(super) fn selected_pods(service: &ServiceRoute, options: RouteOptions<'_>) -> Vec<Endpoint> {
+    // A dual-stack Service lists each pod twice.
+    let mut pods = BTreeMap::<(IpAddr, u16), (&EndpointProxy, Option<IpAddr>)>::new();
+    for endpoint in service.endpoints() {
+        let selected = endpoint.proxies.iter();
+        for proxy in selected.filter(|proxy| proxy.selected_by.contains(&service.own_service)) {
+            let (_, second) = pods.entry((proxy.address, proxy.port)).or_insert((proxy, None));
+            *second = second.or(Some(endpoint.address).filter(|ip| *ip != proxy.address));
+        }
+    }
+    let endpoint = |(proxy, second_address): (&EndpointProxy, Option<IpAddr>)| {
+        let pod = PodEndpoint {
+            second_address,
+            default_port: proxy.default_port,
+            default_port_only: proxy.port != POD_PROXY_PORT,
+            ..PodEndpoint::default()
+        };
+        let identity = SpiffeId::service(options.trust_domain, options.datacenter, &proxy.service);
+        Endpoint {
+            address: proxy.address.to_string(),
+            port: proxy.port,
+            spiffe_id: identity.to_string(),
+            weight: 1,
+            pod: Some(Box::new(pod)),
+            ..Endpoint::default()
+        }
+    };
+    pods.into_values().map(endpoint).collect()
 }
 
 /// Returns whether all endpoints of a Service port are default ports of pods with a sidecar.

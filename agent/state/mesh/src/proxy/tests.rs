@@ -23,6 +23,7 @@ mod plaintext;
 mod prepared_queries;
 mod resolvers;
 mod routes;
+mod selection;
 mod sharing;
 mod teams;
 mod terminating_gateways;

@@ -13,7 +13,10 @@ use lictor_api::{
     ServiceName,
     mesh::v1,
     names::fold,
-    types::config_entry::{ConfigEntry, GLOBAL, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_ROUTER},
+    types::{
+        config_entry::{ConfigEntry, GLOBAL, PROXY_DEFAULTS, SERVICE_DEFAULTS, SERVICE_ROUTER},
+        kubernetes::{PortProtocol, PortProtocols, is_identity_only},
+    },
     upstream::{MeshGatewayMode, is_other_datacenter},
 };
 use lictor_core::{
@@ -49,6 +52,7 @@ use crate::{
     locality::Locality,
     remote::{RemoteKey, RemoteMesh},
     routing::{TARGET_KINDS, add_chain_targets, has_chain, service_key},
+    selection::insists_on_tcp,
 };
 
 /// The approximate memory use of a cluster or a route, without its strings and lists.
@@ -70,6 +74,7 @@ pub(super) struct MeshView {
     pub(super) supports_http: bool,
     pub(super) supports_sni: bool,
     pub(super) supports_peering: bool,
+    pub(super) supports_port_rules: bool,
     /// The mode in the proxy's registration.
     gateway_mode: Option<MeshGatewayMode>,
     pub(super) locality: Option<Locality>,
@@ -102,6 +107,7 @@ impl MeshView {
             supports_http: options.supports_http,
             supports_sni: options.supports_sni,
             supports_peering: options.supports_peering,
+            supports_port_rules: options.supports_port_rules,
             gateway_mode,
             locality,
             viewer: options.viewer.and_then(restricted),
@@ -118,6 +124,7 @@ impl MeshView {
             && self.supports_http == other.supports_http
             && self.supports_sni == other.supports_sni
             && self.supports_peering == other.supports_peering
+            && self.supports_port_rules == other.supports_port_rules
             && self.gateway_mode == other.gateway_mode
     }
 
@@ -194,8 +201,27 @@ impl MeshView {
         let (locality, viewer) = (self.locality_for(chain), self.viewer.clone());
         let key = UpstreamKey::Chain { chain: chain.key.clone(), locality, viewer };
         self.resolve_once(key, self.chain_inputs(chain), || {
-            self.resolve_with(&chain.chain, &|target| self.find_authorized(chain, target))
+            let mut resolved =
+                self.resolve_with(&chain.chain, &|target| self.find_authorized(chain, target));
+            if let Some(protocol) = self.declared_protocol(&chain.key) {
+                resolved.declare_protocol(chain.key.service.as_str(), protocol);
+            }
+            resolved
         })
+    }
+
+    /// Returns the `appProtocol` of the default port of a service's pods, unless a setting overrides
+    /// it. All pods of a Service get the same declaration, so one pod stands for all.
+    fn declared_protocol(&self, key: &ChainKey) -> Option<PortProtocol> {
+        let is_local = key.peer.is_empty() && key.datacenter.is_empty();
+        if !(key.supports_port_rules && is_local && key.protocol.is_empty())
+            || insists_on_tcp(&self.entries, key.service.as_str())
+        {
+            return None;
+        }
+        let mut proxies = self.mesh.endpoints(&key.service).map(|instance| instance.service);
+        let proxy = proxies.find(|proxy| !is_identity_only(proxy))?;
+        PortProtocols::of(proxy).get(proxy.proxy.local_service_port)
     }
 
     fn find_authorized(
@@ -375,6 +401,7 @@ impl MeshView {
             supports_http: self.supports_http,
             supports_sni: self.supports_sni,
             supports_peering: self.supports_peering,
+            supports_port_rules: self.supports_port_rules,
         }
     }
 

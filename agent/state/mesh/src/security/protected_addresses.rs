@@ -20,7 +20,7 @@ use lictor_api::{
 };
 use lictor_core::state::{State, Topic, WatchSet, changed_keys};
 
-use crate::plaintext::is_permissive;
+use crate::{plaintext::is_permissive, selection::settings_service};
 
 /// The addresses of each Kubernetes cluster.
 pub type ByCluster = BTreeMap<String, BTreeSet<SocketAddr>>;
@@ -70,7 +70,7 @@ pub fn find(state: &State) -> ByCluster {
     for proxy in state.catalog.instances().map(|instance| instance.service) {
         if proxy.kind == ServiceKind::ConnectProxy
             && let Some(cluster) = proxy.meta.get(META_K8S_CLUSTER)
-            && !is_permissive(state, &proxy.proxy.destination_service_name)
+            && !is_permissive(state, &settings_service(&state.config_entries, proxy))
         {
             found.entry(cluster.clone()).or_default().extend(pod_addresses(proxy));
         }

@@ -14,7 +14,13 @@ pub fn intentions(policy: &Policy) -> v1::Intentions {
         list: peer.rules.iter().map(intention).collect(),
         is_routed: peer.is_routed,
     });
+    let ports = policy.ports.iter().map(|group| v1::PortIntentions {
+        ports: group.ports.iter().copied().map(u32::from).collect(),
+        list: group.rules.iter().map(intention).collect(),
+        for_open_connections: group.rules_for_open_connections.iter().map(intention).collect(),
+    });
     v1::Intentions {
+        ports: ports.collect(),
         default_allow: policy.default_allow,
         list: policy.rules.iter().map(intention).collect(),
         jwt_providers: policy.jwt_providers.clone(),
@@ -34,6 +40,7 @@ pub(super) fn proxy_message(
 ) -> v1::Proxy {
     v1::Proxy {
         inbound_http: handling.inbound_http,
+        lenient_http: handling.lenient_http,
         http: handling.settings,
         external_authorization: handling.external_authorization,
         ..inbound.map(listener_fields).unwrap_or_default()

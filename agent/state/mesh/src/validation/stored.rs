@@ -2,7 +2,7 @@
 //! stored an entry that a write rejects.
 
 use lictor_api::types::config_entry::{ConfigEntry, InvalidEntry, unapplied::UnappliedEntry};
-use lictor_core::state::ConfigEntries;
+use lictor_core::state::{ConfigEntries, State};
 use lictor_validation::{check_sidecar_settings, printable};
 
 use super::{
@@ -10,7 +10,10 @@ use super::{
     restrictions::http_authorization_fault,
     warnings::{append_warning, unapplied_settings},
 };
-use crate::{chain, intention};
+use crate::{
+    chain, intention,
+    selection::{has_requests, may_declare_http},
+};
 
 const SETTING_IGNORED: &str = "the invalid setting may have no effect";
 const CALLERS_DENIED: &str =
@@ -27,10 +30,18 @@ pub struct EntryFault {
 /// Returns the first error of each validation stage. Compiles the entry's regular expressions and
 /// its discovery chain, so it must not run on the async runtime.
 pub fn check_stored_entry(entries: &ConfigEntries, entry: &ConfigEntry) -> Vec<EntryFault> {
+    find_faults(entries, entry, &|_| false)
+}
+
+fn find_faults(
+    entries: &ConfigEntries,
+    entry: &ConfigEntry,
+    declares_http: chain::check::DeclaresHttp<'_>,
+) -> Vec<EntryFault> {
     let stages = [
         (check_fields(entry), field_effect(entry)),
         (check_sidecar_settings(entry), sidecar_effect(entry)),
-        (chain::check::check_stored(entries, entry), conflict_effect(entry)),
+        (chain::check::check_stored(entries, entry, declares_http), conflict_effect(entry)),
     ];
     let faults = stages.into_iter();
     faults
@@ -39,9 +50,12 @@ pub fn check_stored_entry(entries: &ConfigEntries, entry: &ConfigEntry) -> Vec<E
 }
 
 /// Like [`unapplied_settings`], but also reports the faults of [`check_stored_entry`].
-pub fn review_stored_entry(entries: &ConfigEntries, entry: &ConfigEntry) -> Option<UnappliedEntry> {
+pub fn review_stored_entry(state: &State, entry: &ConfigEntry) -> Option<UnappliedEntry> {
+    let entries = &state.config_entries;
+    let declares_http =
+        |service: &str| has_requests(state, service) || may_declare_http(state, service);
     let mut review = unapplied_settings(entries, entry);
-    for EntryFault { error, effect } in check_stored_entry(entries, entry) {
+    for EntryFault { error, effect } in find_faults(entries, entry, &declares_http) {
         let warning = format!("the entry is invalid: {}; {effect}", printable(&error.to_string()));
         review = Some(append_warning(entry, review, &warning));
     }

@@ -1,8 +1,5 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use lictor_core::{
-    fsm,
-    state::{ConfigEntries, watch::ChangedTopics},
-};
+use lictor_core::{fsm, state::watch::ChangedTopics};
 use serde_json::{Value, json};
 
 use super::*;
@@ -66,7 +63,7 @@ fn stored_unknown_protocol_is_reported_but_does_not_block_other_writes() {
 
     fsm::apply(&mut state, 1, command, &mut ChangedTopics::default());
     assert!(state.config_entries.get("service-defaults", "db").is_some());
-    let warning = review_stored_entry(&state.config_entries, &stored).unwrap().warning;
+    let warning = review_stored_entry(&state, &stored).unwrap().warning;
     assert!(warning.contains("\"https\""), "{warning}");
     write(&mut state, "service-resolver", json!({"Failover": {"*": {"Service": "db"}}})).unwrap();
     write(&mut state, "proxy-defaults", json!({"Config": {"protocol": "tcp"}})).unwrap();
@@ -281,7 +278,7 @@ fn hash_policies_of_a_tcp_service_get_a_warning() {
 fn invalid_stored_entry_is_reported_with_its_error() {
     let review = |regex: &str| {
         let routes = json!({"Routes": [{"Match": {"HTTP": {"PathRegex": regex}}}]});
-        review_stored_entry(&ConfigEntries::default(), &entry("service-router", routes))
+        review_stored_entry(&State::default(), &entry("service-router", routes))
     };
     assert_eq!(review("/a+"), None);
     let warning = review("/(\u{e9}").unwrap().warning;
@@ -294,7 +291,7 @@ fn written_order_and_case_of_intentions_are_no_fault() {
     let mut stored = entry("service-intentions", json!({"Sources": sources}));
     let ConfigEntry::ServiceIntentions(intentions) = &mut stored else { panic!() };
     intentions.record_written_form();
-    assert_eq!(review_stored_entry(&ConfigEntries::default(), &stored), None);
+    assert_eq!(review_stored_entry(&State::default(), &stored), None);
 }
 
 #[test]
@@ -306,7 +303,7 @@ fn stored_entries_are_checked_against_each_other() {
         let index = state.index + 1;
         let command = Command::ConfigEntry(Box::new(command));
         fsm::apply(&mut state, index, command, &mut ChangedTopics::default());
-        review_stored_entry(&state.config_entries, &entry).map(|it| it.warning).unwrap_or_default()
+        review_stored_entry(&state, &entry).map(|it| it.warning).unwrap_or_default()
     };
     let router = json!({"Routes": [{"Destination": {"Service": "db"}}]});
     let warning = store("service-router", router.clone());
@@ -355,5 +352,5 @@ fn gateways_and_routes_need_their_jwt_provider() {
 fn review_stored_entry_alone(entry: ConfigEntry) -> String {
     let mut state = State::default();
     crate::fixtures::store(&mut state, entry.clone());
-    review_stored_entry(&state.config_entries, &entry).unwrap().warning
+    review_stored_entry(&state, &entry).unwrap().warning
 }

@@ -97,7 +97,7 @@ fn new_service_renames_only_a_pod_that_has_not_started() {
     assert_eq!(name_and_is_identity_only(with_owner(&pod("Pending"))), ("web".to_owned(), false));
     let mut desired = with_owner(&pod("Running"));
     let note = desired.notices.pop().unwrap().note;
-    assert!(note.contains("its replacement will be named \"web\""), "{note}");
+    assert!(note.contains("its replacement will make its calls as \"web\""), "{note}");
     assert!(note.ends_with("lictor.dev/connect-service: \"runner\" to the pod template"), "{note}");
     // The Service `web` must not make the pod an instance of `runner`.
     assert_eq!(name_and_is_identity_only(desired), ("runner".to_owned(), true));
@@ -161,7 +161,7 @@ fn settings_list_the_ports_of_all_selecting_services() {
         foreign_ports: Vec::new(),
         own_ports: vec![7000, 8080],
         auxiliary_ports: vec![9102],
-        port_ranges: Vec::new(),
+        ..PodSettings::default()
     };
     assert_eq!(proxy_settings(desired), [expected]);
 }
@@ -253,8 +253,11 @@ fn pod_without_a_name_has_the_fallback_until_a_service_selects_it() {
     let (web, name) = (service("bank"), name_and_is_identity_only);
     assert_eq!(name(desired(&[], None, "bank")), (fallback.to_owned(), true));
     assert_eq!(name(desired(&[&web], Some(fallback), "bank")), ("web".to_owned(), false));
-    // The Service has another namespace's name, so it must not make the pod an instance.
-    let refused = desired(&[&web], Some(fallback), "shop");
-    assert_eq!(refused.notices[0].reason, "ServiceNameTaken");
-    assert_eq!(refused.wanted, DesiredInstances::Same(CheckStatus::Critical));
+    // The Service has another namespace's name, so the pod gets a stand-in.
+    let mut refused = desired(&[&web], Some(fallback), "shop");
+    let notice = refused.notices.pop().unwrap();
+    assert_eq!(notice.reason, "ServiceNameTaken");
+    assert!(notice.note.ends_with("this pod has the name \"web.bank\""), "{notice:?}");
+    assert_eq!(name(refused), ("web.bank".to_owned(), false));
+    assert_eq!(name(desired(&[&web], Some("web.bank"), "bank")), ("web".to_owned(), false));
 }

@@ -150,11 +150,13 @@ fn only_admin_namespaces_learn_about_pods_of_other_namespaces() {
 }
 
 #[test]
-fn intentions_for_a_service_with_pods_of_another_identity_are_reported() {
+fn open_ports_are_reported_for_the_services_that_select_the_pod() {
     let mut cluster = Cluster::with_intentions("shop", "db-rw");
-    assert_eq!(cluster.warnings(), "");
-    cluster.set_pod(transparent_pod("20000"), "ClusterIP");
-    cluster.assert_only_warning("OtherIdentity", "its pods have the identity db;");
+    let pod: Pod = serde_json::from_value(direct_pod()).unwrap();
+    let selected_by = vec!["db-rw".to_owned()];
+    let exposure = PodExposure { selected_by, ..PodExposure::of(&pod, &["db"], &[]) };
+    cluster.pods.set(&("shop".to_owned(), "db-0".to_owned()), Some(exposure));
+    cluster.assert_only_warning("PortsOpen", "any pod can connect to db-rw");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 use std::{borrow::Cow, collections::BTreeSet, mem, sync::Arc};
 
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::{Resource as _, ResourceExt as _};
 use lictor_api::{
     contract::SIDECAR_PROXY_SUFFIX,
@@ -14,12 +14,16 @@ use lictor_operator_base::{
     claims::{self, Naming, Owners},
     pod,
 };
+use tokio::time::Instant;
 
-use super::{MAX_PODS, PlannedBatch, PodChange, RegisteredPod, Registrar};
+use super::{
+    MAX_PODS, PlannedBatch, PodChange, RegisteredPod, Registrar,
+    selections::{Phase, Selections},
+};
 use crate::{
     catalog::{
         plan::{self, InstanceSummary},
-        registration::{self, PodContext},
+        registration::{self, PodContext, Transitions},
         sync,
     },
     controllers::pods::view::View,
@@ -167,6 +171,8 @@ impl<S: Servers> Registrar<'_, S> {
         let proxies: Vec<_> =
             proxies.filter(|proxy| proxy.uid == uid).map(|proxy| &proxy.endpoint).collect();
         let has_id_conflict = self.has_id_conflict(&key, &uid);
+        let before = known.map(RegisteredPod::selections).cloned().unwrap_or_default();
+        let selections = before.advance(&uid, &view.selecting_services(&key), Instant::now());
         let desired = pod.as_ref().map(|pod| {
             if self.naming_changes.waiting.contains(&key.0)
                 || view.find_namespace(&key.0).is_none() && registered.is_none()
@@ -175,14 +181,14 @@ impl<S: Servers> Registrar<'_, S> {
             }
             let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
             let naming = self.naming.in_namespace(&self.owners, &key.0);
-            let related = claims::related_service_names(pod, registered, naming);
-            let found = view.services_for_pod(&key, &related).into_iter().map(|service| {
-                let manual = || view.with_equivalent_selector(service, pod);
-                let manual = (naming == Naming::Qualified).then(manual).flatten();
-                manual.map_or(Cow::Borrowed(service), Cow::Owned)
-            });
-            let found: Vec<Cow<'_, Service>> = found.collect();
+            let found = find_services(view, (&key, pod), registered, naming, &selections);
             let services: Vec<&Service> = found.iter().map(AsRef::as_ref).collect();
+            let lingering = selections.copies_selecting(Phase::Lingering, pod);
+            let transitions = Transitions {
+                joining: &Vec::from_iter(selections.in_phase(Phase::Joining)),
+                lingering: &Vec::from_iter(&lingering),
+                former: &Vec::from_iter(selections.in_phase(Phase::Former)),
+            };
             let context = PodContext {
                 services: &services,
                 registered_proxies: &proxies,
@@ -196,6 +202,8 @@ impl<S: Servers> Registrar<'_, S> {
                 has_gateway_api,
                 naming,
                 supports_routes: self.supports_routes,
+                supports_selection: view.supports_selection(),
+                transitions,
                 protocols: view.protocols(),
             };
             registration::desired_state(pod, registered, context, &mut self.owners)
@@ -227,6 +235,28 @@ impl<S: Servers> Registrar<'_, S> {
             let names = services.map(|service| EndedPod { service, uid: uid.clone() }).collect();
             planned.changes.push_back(PodChange { key: key.clone(), about, names, change });
         }
+        planned.selections.push((key.clone(), selections));
         planned.notices.insert(key, desired.notices);
     }
+}
+
+/// Returns the Services that affect a pod's registration. A Service that has just moved on still
+/// selects the pod here, so that it has instances until its new pods have its rules.
+fn find_services<'a>(
+    view: &'a View,
+    (key, pod): (&Key, &Pod),
+    registered: Option<&str>,
+    naming: Naming,
+    selections: &Selections,
+) -> Vec<Cow<'a, Service>> {
+    let leaving = selections.copies_selecting(Phase::Leaving, pod);
+    let related = claims::related_service_names(pod, registered, naming);
+    let mut current = view.services_for_pod(key, &related);
+    current.retain(|service| leaving.iter().all(|old| old.metadata.name != service.metadata.name));
+    let current = current.into_iter().map(|service| {
+        let manual = || view.with_equivalent_selector(service, pod);
+        let manual = (naming == Naming::Qualified).then(manual).flatten();
+        manual.map_or(Cow::Borrowed(service), Cow::Owned)
+    });
+    current.chain(leaving.into_iter().map(Cow::Owned)).collect()
 }

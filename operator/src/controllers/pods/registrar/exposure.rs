@@ -1,15 +1,10 @@
 //! Passes summaries of the reconciled pods to the exposure controller.
 
-use std::collections::BTreeSet;
-
+use lictor_injection::exposure::{PodExposure, PodExposures};
 use tokio::sync::watch;
 
 use super::Registrar;
-use crate::{
-    catalog::exposure::{PodExposure, PodExposures},
-    controllers::pods::view::View,
-    watch::cache::Key,
-};
+use crate::{controllers::pods::view::View, watch::cache::Key};
 
 impl<S> Registrar<'_, S> {
     /// Recomputes the [`PodExposure`] of each of `pods`, and notifies the exposure controller if
@@ -33,8 +28,14 @@ impl<S> Registrar<'_, S> {
     /// is deleted or has no proxy in the catalog.
     fn summarize_pod_exposure(&self, view: &View, key: &Key) -> Option<PodExposure> {
         let proxies = self.pods.get(key)?.rows().iter().filter_map(|row| row.proxy.as_deref());
-        let identities: Vec<&str> = proxies.map(|proxy| proxy.endpoint.service.as_str()).collect();
+        let identities: Vec<&str> =
+            proxies.clone().map(|proxy| proxy.endpoint.service.as_str()).collect();
         let pod = view.get(key).filter(|_| !identities.is_empty())?;
-        Some(PodExposure::of(&pod, &identities, &view.services_for_pod(key, &BTreeSet::new())))
+        let selecting = view.selecting_services(key).into_iter().map(|service| &**service);
+        let selected_by = proxies.flat_map(|proxy| proxy.endpoint.selected_by.clone()).collect();
+        Some(PodExposure {
+            selected_by,
+            ..PodExposure::of(&pod, &identities, &Vec::from_iter(selecting))
+        })
     }
 }

@@ -131,7 +131,9 @@ impl<S: Servers> Registrar<'_, S> {
                 ServiceKind::ConnectProxy => service.proxy.destination_service_name.clone(),
                 _ => service.service.to_string(),
             };
-            known.add_name(EndedPod { service: name, uid });
+            if service.aliased_identity().is_none() {
+                known.add_name(EndedPod { service: name, uid });
+            }
             known.add_row(InstanceSummary::of(&instance));
         }
         has_former

@@ -8,6 +8,7 @@ use std::{
 
 use lictor_api::{names::ANY, pod::PodId, types::claim::EndedPod};
 
+use super::selections::Selections;
 use crate::{
     catalog::plan::InstanceSummary,
     controllers::routes::mesh_pod::{MeshPod, MeshPods},
@@ -22,7 +23,8 @@ pub(super) struct RegisteredPod {
     names: Vec<EndedPod>,
     /// Whether any row has been a mesh gateway. The pod can outlive its rows.
     was_mesh_gateway: bool,
-    /// Cached result of `to_routable`. Every change to `rows` or `names` clears it.
+    selections: Selections,
+    /// Cached result of `to_routable`. Every change to its inputs clears it.
     routable: OnceLock<Option<RoutablePod>>,
 }
 
@@ -41,6 +43,17 @@ impl RegisteredPod {
 
     pub(super) fn names(&self) -> &[EndedPod] {
         &self.names
+    }
+
+    pub(super) fn selections(&self) -> &Selections {
+        &self.selections
+    }
+
+    pub(super) fn set_selections(&mut self, selections: Selections) {
+        if selections.served_names() != self.selections.served_names() {
+            self.routable.take();
+        }
+        self.selections = selections;
     }
 
     /// Returns the revocations for a lost name. A mesh gateway also has a certificate without one.
@@ -103,7 +116,8 @@ impl RegisteredPod {
         }
         let (id, namespace) = (PodId::of_uid(&newest.uid), namespace.to_owned());
         let addresses = [Some(newest.endpoint.address), newest.second_address];
-        Some(RoutablePod { pod: Arc::new(MeshPod { id, namespace, proxies }), addresses, index })
+        let pod = MeshPod { id, namespace, proxies, served: self.selections.served_names() };
+        Some(RoutablePod { pod: Arc::new(pod), addresses, index })
     }
 }
 

@@ -75,6 +75,14 @@ impl<S: Servers> Registrar<'_, S> {
         for (phase, changes) in phases {
             self.write_pods(phase, changes, &mut planned.notices).await?;
         }
+        let now = Instant::now();
+        for (key, mut selections) in mem::take(&mut planned.selections) {
+            let known = self.pods.get_mut(&key).filter(|_| !self.refused.contains_key(&key));
+            if let Some(known) = known {
+                self.phase_ends.extend(selections.start_timers(now).map(|end| (end, key)));
+                known.set_selections(selections);
+            }
+        }
         for key in planned.notices.keys() {
             if self.pods.get(key).is_some_and(RegisteredPod::is_empty) {
                 self.pods.remove(key);

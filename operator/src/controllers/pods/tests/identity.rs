@@ -7,11 +7,11 @@ use serde_json::Value;
 use super::*;
 
 const UID: &str = "0d1b2ad7-8e6e-4a3c-9a59-0f0c0f3b2a11";
-const PASSING: CheckStatus = CheckStatus::Passing;
-const CRITICAL: CheckStatus = CheckStatus::Critical;
+pub(super) const PASSING: CheckStatus = CheckStatus::Passing;
+pub(super) const CRITICAL: CheckStatus = CheckStatus::Critical;
 
 /// Returns the pod `p` with the label `color: blue` and the default ServiceAccount.
-fn blue_pod(extra: Value) -> Arc<Pod> {
+pub(super) fn blue_pod(extra: Value) -> Arc<Pod> {
     let mut pod = json!({
         "metadata": {"name": "p", "namespace": "shop", "uid": UID, "labels": {"color": "blue"}},
         "spec": {"nodeName": "k0", "containers": []},
@@ -21,7 +21,7 @@ fn blue_pod(extra: Value) -> Arc<Pod> {
     Arc::new(serde_json::from_value(pod).unwrap())
 }
 
-fn service(namespace: &str, name: &str, color: &str) -> Arc<Service> {
+pub(super) fn service(namespace: &str, name: &str, color: &str) -> Arc<Service> {
     let service = json!({
         "metadata": {"name": name, "namespace": namespace},
         "spec": {"selector": {"color": color}, "ports": [{"port": 80, "targetPort": 8080}]},
@@ -30,7 +30,7 @@ fn service(namespace: &str, name: &str, color: &str) -> Arc<Service> {
 }
 
 #[track_caller]
-fn assert_catalog(servers: &MemoryServers, expected: &[(&str, CheckStatus)]) {
+pub(super) fn assert_catalog(servers: &MemoryServers, expected: &[(&str, CheckStatus)]) {
     let state = servers.state();
     let found = state.instances.values().map(|one| (one.service.id.as_str(), one.check.status));
     assert_eq!(found.collect::<Vec<_>>(), expected);
@@ -41,7 +41,7 @@ fn claimed_names(servers: &MemoryServers) -> Vec<String> {
     state.claims.values().map(|claim| format!("{}/{}", claim.namespace, claim.service)).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn selector_change_replaces_the_registration_in_one_transaction() {
     let servers = MemoryServers::default();
     let mut leader = Leader::new(&servers);
@@ -52,19 +52,22 @@ async fn selector_change_replaces_the_registration_in_one_transaction() {
     for (transactions, (color, expected)) in (2_u64..).zip(steps) {
         let (pods, services) = (vec![blue_pod(json!({}))], [service("shop", "web", color)]);
         assert_eq!(leader.reconcile(pods, &services, all_namespaces()).await, []);
+        sleep(registrar::selections::SETTLE_TIME).await;
+        leader.reconcile_dirty_pods().await;
         assert_catalog(&servers, expected);
         assert_eq!(servers.state().index, transactions);
     }
     assert!(servers.state().ended.is_empty(), "the pod never lost its identity");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn new_leader_keeps_and_revokes_the_name_of_an_identity_only_pod() {
     let servers = MemoryServers::default();
     let mut leader = Leader::new(&servers);
     let pods = || vec![blue_pod(json!({}))];
     leader.reconcile(pods(), &[service("shop", "web", "blue")], all_namespaces()).await;
     leader.reconcile(pods(), &[], all_namespaces()).await;
+    leader.settle().await;
     servers.state().writes.clear();
     let mut next = Leader::new(&servers);
     assert_eq!(next.reconcile(pods(), &[], all_namespaces()).await, []);
@@ -84,7 +87,12 @@ async fn new_leader_keeps_the_name_of_a_pod_that_another_service_selects() {
         .await;
     let services = [service("shop", "api", "blue"), service("shop", "web", "blue")];
     Leader::new(&servers).reconcile(pods(), &services, all_namespaces()).await;
-    assert_catalog(&servers, &[("p-web", PASSING), ("p-web-sidecar-proxy", PASSING)]);
+    let names = ["p-api", "p-api-sidecar-proxy", "p-web", "p-web-sidecar-proxy"];
+    assert_catalog(&servers, &names.map(|id| (id, PASSING)));
+    assert_eq!(
+        servers.state().instances.values().next().unwrap().service.aliased_identity(),
+        Some("web")
+    );
 }
 
 #[tokio::test]
@@ -215,7 +223,7 @@ async fn deselected_pod_keeps_its_default_port() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_name_of_a_multi_service_pod_follows_its_own_service() {
     let annotations = json!({
         "lictor.dev/connect-service": "web,admin", "lictor.dev/sidecar-services": "web,admin",
@@ -236,6 +244,7 @@ async fn each_name_of_a_multi_service_pod_follows_its_own_service() {
         ] {
             let services = [service("shop", "web", web), service("shop", "admin", admin)];
             leader.reconcile(vec![Arc::clone(&pod)], &services, all_namespaces()).await;
+            leader.settle().await;
             if let Some(expected) = expected {
                 assert_catalog(&servers, expected);
             }
@@ -244,7 +253,7 @@ async fn each_name_of_a_multi_service_pod_follows_its_own_service() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn addresses_are_cleared_once_the_service_selects_no_injected_pod() {
     let servers = MemoryServers::default();
     let mut leader = Leader::new(&servers);
@@ -258,11 +267,12 @@ async fn addresses_are_cleared_once_the_service_selects_no_injected_pod() {
         web.spec.as_mut().unwrap().cluster_ips = Some(vec!["10.96.0.1".to_owned()]);
         let pods = vec![Arc::clone(&blue), Arc::clone(&pending)];
         leader.reconcile(pods, &[Arc::new(web)], all_namespaces()).await;
+        leader.settle().await;
         assert_eq!(json!(leader.addresses()), expected, "{color}");
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn pod_keeps_its_name_on_servers_that_have_only_the_claims() {
     let ([before, after], kept) = (<[MemoryServers; 2]>::default(), watch::Sender::default());
     let (mut leader, pods) = (Leader::new(&before), || vec![blue_pod(json!({}))]);
@@ -271,12 +281,14 @@ async fn pod_keeps_its_name_on_servers_that_have_only_the_claims() {
     assert!(kept.borrow().is_empty(), "the Service still gives the name");
     let renamed = [service("shop", "other", "blue")];
     leader.reconcile(pods(), &renamed, all_namespaces()).await;
+    leader.settle().await;
 
     after.state().claims.clone_from(&before.state().claims);
     let mut next = Leader::new(&after);
     next.registrar.load_kept_names(&kept, &leader.view.lock());
     next.reconcile(pods(), &renamed, all_namespaces()).await;
-    assert_catalog(&after, &[("p-web-sidecar-proxy", CRITICAL)]);
+    let alias = [("p-other", PASSING), ("p-other-sidecar-proxy", PASSING)];
+    assert_catalog(&after, &[alias[0], alias[1], ("p-web-sidecar-proxy", CRITICAL)]);
     next.reconcile(vec![], &renamed, all_namespaces()).await;
     assert!(kept.borrow().is_empty());
 }

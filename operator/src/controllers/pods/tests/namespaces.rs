@@ -47,9 +47,11 @@ impl Leader<'_> {
 }
 
 /// Returns `POD=NAME:DEFAULT_PORT` for each proxy, with `?` in place of `=` if it is identity-only.
+/// Omits aliases.
 fn identities(servers: &MemoryServers) -> Vec<String> {
     let state = servers.state();
     let proxies = state.instances.values().filter(|it| it.service.id.ends_with("-sidecar-proxy"));
+    let proxies = proxies.filter(|proxy| proxy.service.aliased_identity().is_none());
     let show = |service: &catalog::NodeService| {
         let catalog::ConnectProxyConfig {
             destination_service_name: name,
@@ -138,7 +140,7 @@ async fn no_pod_keeps_or_takes_the_suffix_of_a_qualified_namespace() {
     let warnings = leader.warnings().await;
     assert!(warnings.contains("get no service name yet: api.prod is in use"), "{warnings}");
     assert!(warnings.contains(r#""db.prod" is reserved for namespace "prod""#), "{warnings}");
-    assert_eq!(identities(&servers), ["early-0?api.prod:0"]);
+    assert_eq!(identities(&servers), ["early-0?api.prod:0", "late-0?db.prod.evil:0"]);
     assert!(!leader.registrar.stored_owners().unwrap().contains_key("*.prod"));
 
     servers.state().claims.remove("api.prod");
@@ -146,7 +148,8 @@ async fn no_pod_keeps_or_takes_the_suffix_of_a_qualified_namespace() {
     leader.warnings().await;
     sleep_until(leader.registrar.next_reconcile_time()).await;
     leader.warnings().await;
-    assert_eq!(identities(&servers), ["api-0=api.prod:0"]);
+    let expected = ["api-0=api.prod:0", "early-0?api.prod.evil:0", "late-0?db.prod.evil:0"];
+    assert_eq!(identities(&servers), expected);
     assert!(servers.state().ended.iter().any(|pod| pod.uid == "u1"));
 }
 
@@ -181,7 +184,7 @@ async fn canary_shares_its_applications_identity_in_any_order_of_events() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn instances_follow_the_endpoints_of_a_service_without_selector() {
     let servers = MemoryServers::default();
     let mut leader = Leader::new(&servers);
@@ -199,6 +202,7 @@ async fn instances_follow_the_endpoints_of_a_service_without_selector() {
             "metadata": {"name": "pg-1", "namespace": "prod", "labels": {"kubernetes.io/service-name": "pg"}}});
         leader.view.lock().manual_slice(Event::Apply(serde_json::from_value(slice).unwrap()));
         assert_eq!(leader.warnings().await, "");
+        leader.settle().await;
         assert_eq!(identities(&servers), expected);
     }
 }

@@ -89,6 +89,8 @@ fn stripped_pod_has_same_desired_state() {
             has_gateway_api: false,
             naming: Naming::Plain,
             supports_routes: true,
+            supports_selection: true,
+            transitions: <_>::default(),
         };
         let desired = desired_state(pod, None, context, &mut Owners::new());
         assert_eq!((desired.services, desired.notices), (vec!["web".to_owned()], vec![]));

@@ -174,7 +174,8 @@ pub(crate) async fn check_connection_allowed(
         cx.agent.require_intentions(state)?;
         cx.agent.require_rebuilt(state)?;
         let default_allow = cx.agent.default_policies().all_allow(state, &destination);
-        Ok::<_, HttpError>(intention::decide(state, &source, &destination, default_allow).allow)
+        let name = intention::deciding_name(state, &source, &destination);
+        Ok::<_, HttpError>(intention::decide(state, &source, &name, default_allow).allow)
     })
     .await?;
     cx.authorize(&Access::read_service(&service))?;

@@ -366,3 +366,15 @@ fn plaintext_calls_count_once_and_recover_through_mtls() {
     let statuses = Vec::from_iter(rows.map(|row| row.status));
     assert_eq!(statuses, [TrafficStatus::Denied, TrafficStatus::Recovered]);
 }
+
+#[test]
+fn failed_requests_show_although_the_caller_counts_only_connections() {
+    let mut leader = Leader::default();
+    leader.report("web", vec![v1::Series { carries_http: true, ..successes("api", 1) }], 0);
+    assert!(leader.only_row(0).carries_http);
+    let requests =
+        v1::Series { peer: "web".to_owned(), is_http: true, ..failures(9, 9, "http_500") };
+    leader.report("api", vec![inbound(requests)], 0);
+    let row = leader.only_row(0);
+    assert_eq!((row.total.errors, row.counted_by), (9, CountedBy::Destination));
+}

@@ -75,6 +75,9 @@ fn check_update(update: &RouteUpdate, stored: Option<&ServiceRoute>) -> Result<(
     if !route.mesh_service.is_empty() {
         check_service_name("MeshService", &route.mesh_service)?;
     }
+    if !route.own_service.is_empty() {
+        check_service_name("OwnService", &route.own_service)?;
+    }
     check_count("ClusterIPs", route.cluster_ips.len(), MAX_CLUSTER_IPS)?;
     check_ports(&route.ports)?;
     let mut names = BTreeSet::new();
@@ -108,6 +111,7 @@ fn check_endpoint(endpoint: &SliceEndpoint) -> Result<(), InvalidRoute> {
         if !proxy.former_service.is_empty() {
             check_service_name("FormerService", &proxy.former_service)?;
         }
+        proxy.selected_by.iter().try_for_each(|name| check_service_name("SelectedBy", name))?;
         if proxy.port == 0 {
             return Err(InvalidRoute::ZeroPort { field: "proxy", name: proxy.service.clone() });
         }

@@ -12,6 +12,7 @@ use lictor_core::state::{
 use crate::{
     gateway::model::{Backend, ServiceBackend},
     routing::{has_chain, service_key},
+    selection::is_configured,
 };
 
 pub(super) fn resolve(
@@ -26,9 +27,16 @@ pub(super) fn resolve(
     let mesh_services = stored.map(|it| find_mesh_services(state, topics, it)).unwrap_or_default();
     let preferred = stored.map(|stored| &stored.route.mesh_service);
     let service = preferred.filter(|it| mesh_services.contains(it)).or(mesh_services.first());
-    let service = service.cloned().unwrap_or_else(|| service_host(&key.name));
+    let own = stored.and_then(|stored| stored.own_service()).filter(|own| {
+        topics.add(Topic::Connect((*own).clone()));
+        !mesh_services.is_empty() && is_configured(&state.config_entries, own.as_str())
+    });
+    let follows_chain = own.is_some() || mesh_services.len() == 1;
+    let service = own.map(|own| own.as_str()).or(service.map(String::as_str));
+    let service = service.map_or_else(|| service_host(&key.name), str::to_owned);
     let (port, protocol, tls) = (reference.port, reference.protocol, reference.tls.clone());
-    let kubernetes = Some(ServiceBackend { key, port, protocol, tls, mesh_services });
+    let kubernetes =
+        Some(ServiceBackend { key, port, protocol, tls, mesh_services, follows_chain });
     Backend { service, kubernetes, ..Backend::default() }
 }
 

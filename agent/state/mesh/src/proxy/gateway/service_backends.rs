@@ -77,7 +77,7 @@ impl<'a> ServiceBackendCompiler<'a> {
         let port = PortRoute::of_backend(route, backend.port, is_ipv6, options)
             .ok_or_else(|| format!("the Service has no TCP port {}", backend.port))?;
         let own_route = route_to_service(service, backend.protocol.as_str());
-        let resolved = if allowed.len() == 1 {
+        let resolved = if backend.follows_chain {
             let shared = self.view.chain(service, chain_options);
             for service in &shared.services {
                 topics.add(Topic::Claim(service.clone()));

@@ -31,6 +31,7 @@ pub(super) const TEST_OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_access_policies: true,
     supports_gateway_tls: true,
     supports_peering: true,
+    supports_port_rules: true,
     key_directories: &[],
     node: None,
     viewer: None,

@@ -171,7 +171,7 @@ fn invalid_stored_permission_denies_the_source_entirely() {
         assert_eq!(compiles, invalid["HTTP"].get("PathRegex").map(|_| false), "{invalid}");
         let entries = &state.config_entries;
         let stored = entries.get("service-intentions", "web").unwrap();
-        assert!(crate::validation::review_stored_entry(entries, stored).is_some(), "{invalid}");
+        assert!(crate::validation::review_stored_entry(&state, stored).is_some(), "{invalid}");
         let (mut request, ()) = http::Request::new(()).into_parts();
         assert!(!intention::decide_request(&state, "a", "web", true, &mut request).allow);
     }

@@ -42,6 +42,7 @@ pub(super) fn ready_endpoint(last: u8, service: &str) -> SliceEndpoint {
     let proxy = EndpointProxy {
         service: service.to_owned(),
         former_service: String::new(),
+        selected_by: Vec::new(),
         address,
         port: POD_PROXY_PORT,
         default_port: 8080,
@@ -58,7 +59,10 @@ pub(super) fn ready_endpoint(last: u8, service: &str) -> SliceEndpoint {
 }
 
 pub(super) fn named_ports(ports: &[(&str, u16)]) -> Vec<NamedPort> {
-    ports.iter().map(|&(name, port)| NamedPort { name: name.to_owned(), port }).collect()
+    ports
+        .iter()
+        .map(|&(name, port)| NamedPort { name: name.to_owned(), port, protocol: None })
+        .collect()
 }
 
 pub(super) fn endpoint_slice(
@@ -87,13 +91,16 @@ pub(super) fn store_route_command(cluster: &str, route: ServiceRoute) -> Command
     Command::ServiceRoutes(Box::new(changes))
 }
 
-fn compile_caller_upstreams(state: &State, options: CompileOptions<'_>) -> Vec<Upstream> {
+pub(super) fn compile_caller_upstreams(
+    state: &State,
+    options: CompileOptions<'_>,
+) -> Vec<Upstream> {
     diff(None, &compile_with_topics(state, &caller_proxy(), options).0, 1).upstreams
 }
 
 /// Describes each route as `ADDRESSES:PORT -> BACKEND...`. A backend is `SERVICE@IP:TARGET_PORT`,
 /// or `IP:TARGET_PORT` without a sidecar.
-fn describe_routes(upstreams: &[Upstream]) -> Vec<String> {
+pub(super) fn describe_routes(upstreams: &[Upstream]) -> Vec<String> {
     let route = |upstream: &Upstream| {
         let port = upstream.service_port.as_ref()?;
         let in_mesh = upstream.endpoints.iter().map(|it| {

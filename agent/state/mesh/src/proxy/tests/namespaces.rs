@@ -14,7 +14,7 @@ use super::{
 
 const DEFAULT_DENY: CompileOptions<'_> = CompileOptions { default_allow: false, ..TEST_OPTIONS };
 
-fn claim(state: &mut State, service: &str, namespace: &str) {
+pub(super) fn claim(state: &mut State, service: &str, namespace: &str) {
     let (service, namespace) = (service.to_owned(), namespace.to_owned());
     apply(
         state,

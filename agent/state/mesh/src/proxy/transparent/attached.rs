@@ -156,6 +156,7 @@ impl TransparentListener {
             return self.build_port(&name, port, Arc::default());
         }
         let name = allowed.get(name.as_str()).or(allowed.first()).map_or(name.as_str(), |it| *it);
+        let name = chain.as_ref().map_or(name, |chain| chain.key.service.as_str());
         let location = location.relevant_to(&stored.route);
         let ports = Box::new(self.ports_key(&key, location.clone(), &allowed, chain.as_deref()));
         let cache_key = UpstreamKey::RouteBackend { ports, backend: backend.clone() };

@@ -2,6 +2,7 @@
 //!
 //! A Service that leads to exactly one mesh service follows the discovery chain of that service.
 //! Kubernetes still decides which pods of that service are candidates, and at which target port.
+//! If its pods have other names, the Service's own entries take precedence over theirs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,16 +21,17 @@ use lictor_core::state::{
 
 use super::TransparentListener;
 use crate::{
-    chain,
+    chain, intention,
     proxy::{
-        cache::{ResolvedPort, ServicePortsKey, SharedCandidates, SharedChain},
-        config::{PodEndpoint, ResolvedUpstream, RouteMatch, Upstreams},
+        cache::{ResolvedPort, ServicePortsKey, SharedCandidates, SharedChain, UpstreamKey},
+        config::{PodEndpoint, ResolvedUpstream, RouteMatch, Upstream, Upstreams},
         endpoints::TargetSelector,
         service_route::{
             AddressedPort, CallerLocation, PortRoute, RouteOptions, compile_port_routes,
-            index_by_address,
+            index_by_address, selected_pods,
         },
     },
+    selection,
 };
 
 impl TransparentListener {
@@ -42,15 +44,22 @@ impl TransparentListener {
         let Some(first) = allowed.first() else { return };
         // Logs, metrics and limits use the name of a mesh service. Prefer the Service's own name.
         let name = allowed.get(&*names::fold(&stored.route.mesh_service)).unwrap_or(first);
+        let name = chain.as_ref().map_or(*name, |chain| chain.key.service.as_str());
+        routes.extend(self.build_selected_pods_route(key, stored, location));
         let key =
             self.ports_key(key, location.relevant_to(&stored.route), &allowed, chain.as_deref());
         let ports = self.view.resolve_service_ports(&key, stored, chain.as_ref(), || {
             let options = self.route_options(&key.location, &allowed);
             let resolve = |AddressedPort { id, matches, port }: AddressedPort<'_>| {
-                let resolved = match &chain {
+                let mut resolved = match &chain {
                     Some(chain) => self.resolve_with_chain(&port, chain),
                     None => resolve_all_pods(&port),
                 };
+                // Only connections are shared with the endpoints that have no sidecar.
+                let is_lenient = key.is_lenient && !port.has_plaintext_backend();
+                if let Some(protocol) = port.protocol.filter(|_| is_lenient) {
+                    resolved.declare_protocol(name, protocol);
+                }
                 ResolvedPort { id, matches, resolved: Arc::new(resolved) }
             };
             compile_port_routes(&stored.route, options).into_iter().map(resolve).collect()
@@ -62,6 +71,29 @@ impl TransparentListener {
         }
     }
 
+    /// Builds the route for the addresses of a Service's pods, if only the Service's intentions
+    /// allow the calls. Otherwise the routes for the pods' own names have these addresses.
+    fn build_selected_pods_route(
+        &self,
+        key: &RouteKey,
+        stored: &Arc<StoredRoute>,
+        location: &CallerLocation,
+    ) -> Option<(String, Upstream)> {
+        let own = stored.own_service()?.as_str();
+        let mut of_pods = stored.selected_by.keys();
+        if !self.may_connect_to(own) || of_pods.all(|name| self.may_connect_to(name.as_str())) {
+            return None;
+        }
+        let (cache_key, inputs) =
+            (UpstreamKey::SelectedPods(key.clone()), self.view.service_inputs(stored, None));
+        let pods = self.view.resolve_once(cache_key, inputs, || {
+            let pods = selected_pods(&stored.route, self.route_options(location, &BTreeSet::new()));
+            ResolvedUpstream::from_endpoints(pods, None)
+        });
+        let route = self.build_route(RouteMatch::PodAddresses, own, pods, &self.settings_for(own));
+        Some((format!("{}/{}:pods", key.name.namespace, key.name.name), route))
+    }
+
     pub(super) fn ports_key(
         &self,
         service: &RouteKey,
@@ -69,7 +101,12 @@ impl TransparentListener {
         allowed: &BTreeSet<&str>,
         chain: Option<&SharedChain>,
     ) -> ServicePortsKey {
+        let of_chain = chain.map(|chain| chain.key.service.as_str());
+        let mut names = allowed.iter().copied().chain(of_chain);
         ServicePortsKey {
+            is_lenient: self.view.supports_port_rules
+                && chain.is_none_or(|chain| chain.key.protocol.is_empty())
+                && !names.any(|name| selection::insists_on_tcp(&self.view.entries, name)),
             service: service.clone(),
             chain: chain.map(|chain| chain.key.clone()),
             allowed: allowed.iter().map(|&name| name.to_owned()).collect(),
@@ -94,18 +131,38 @@ impl TransparentListener {
         }
     }
 
-    /// Returns the mesh services of a Service whose pods the proxy may use. Also returns the
-    /// discovery chain if the Service has only one mesh service.
+    /// Returns the mesh services of a Service whose pods the proxy may use, and the discovery chain
+    /// that the Service follows, if any.
     pub(super) fn find_reachable_services<'s>(
         &self,
         stored: &'s StoredRoute,
     ) -> Option<(BTreeSet<&'s str>, Option<Arc<SharedChain>>)> {
-        let names = stored.mesh_services.iter().map(Folded::as_str);
-        match stored.mesh_services.first() {
-            Some(service) if stored.mesh_services.len() == 1 => {
-                Some((names.collect(), Some(self.find_reachable_chain(service)?.0)))
+        let (entries, own) = (&self.view.entries, stored.own_service());
+        let is_denied = |name: &Folded<ServiceName>| {
+            intention::denies_by_name(entries, &self.service, name.as_str())
+        };
+        if own.is_some_and(is_denied) {
+            return None;
+        }
+        let is_allowed = |name: &&Folded<ServiceName>| {
+            let mut selecting = stored.selected_by.get(*name).into_iter().flatten();
+            self.may_connect_to(name.as_str())
+                || selecting.any(|other| self.may_connect_to(other.as_str())) && !is_denied(name)
+        };
+        let names = || stored.mesh_services.iter();
+        let only = names().next().filter(|_| stored.mesh_services.len() == 1);
+        let configured = own.filter(|own| selection::is_configured(entries, own.as_str()));
+        let chain = [configured, only, own]
+            .into_iter()
+            .flatten()
+            .find_map(|name| self.find_reachable_chain(name).map(|(chain, _)| chain));
+        let allowed = BTreeSet::from_iter(names().filter(is_allowed).map(Folded::as_str));
+        match chain {
+            // The proxy may connect only to other targets of the chain.
+            Some(chain) if allowed.is_empty() && chain.is_configured => {
+                Some((names().map(Folded::as_str).collect(), Some(chain)))
             }
-            _ => Some((names.filter(|name| self.may_connect_to(name)).collect(), None)),
+            chain => Some((allowed, chain)),
         }
     }
 

@@ -91,3 +91,15 @@ fn missing_evidence_is_reported_as_not_checked() {
         facts.traffic = Ok(Some(Visible { is_filtered: true, ..Visible::default() }));
     });
 }
+
+#[test]
+fn http_on_a_tcp_port_is_shown_with_its_fix() {
+    let mut facts = healthy_facts();
+    let mut carrying = row("web", "api", "ok", 0);
+    carrying["CarriesHTTP"] = json!(true);
+    observe(&mut facts, json!({"Rows": [carrying, row("web", "db", "ok", 0)]}));
+    let findings = evaluate_facts(&facts);
+    let hint =
+        findings.iter().find(|finding| finding.text.contains("`appProtocol: http`")).unwrap();
+    assert!(hint.text.starts_with("the connections to api carry HTTP"), "{hint:?}");
+}

@@ -39,6 +39,7 @@ const OPTIONS: CompileOptions<'_> = CompileOptions {
     supports_access_policies: true,
     supports_gateway_tls: true,
     supports_peering: true,
+    supports_port_rules: true,
     key_directories: &[],
     node: None,
     viewer: None,

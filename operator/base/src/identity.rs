@@ -1,8 +1,8 @@
 //! Decides which service names a pod has, and whether it is an instance of those services.
 //!
 //! INVARIANT: no Service and no label changes the name of a running pod. A new name could escape
-//! the intentions that deny the old one. The exception is the fallback name, which only stands in
-//! until the first Service selects the pod.
+//! the intentions that deny the old one. The exception is a stand-in name, which lasts only until the
+//! pod can have a better one.
 //!
 //! The name is the pod's identity in certificates and intentions. Being an instance is separate:
 //! only instances appear in DNS and receive connections from explicit upstreams.
@@ -15,7 +15,8 @@ use lictor_api::{
     contract::{ANNOTATION_SERVICE, LICTOR_PREFIX},
     types::{health::CheckStatus, kubernetes::EndpointProxy},
 };
-use lictor_operator_base::{
+
+use crate::{
     claims::{self, ClaimError, Name, Naming, Owners},
     contract::APP_NAME_LABEL,
     pod,
@@ -23,7 +24,7 @@ use lictor_operator_base::{
 
 /// Whether a pod is an instance of a service, or only uses the service's name as its mTLS identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub enum Role {
     Instance,
     /// The pod uses the service's name for outbound connections, but is not an endpoint of the
     /// service.
@@ -32,7 +33,7 @@ pub(super) enum Role {
 
 impl Role {
     /// Returns the status of the catalog check for a pod whose readiness is `pod_status`.
-    pub(super) fn check_status(self, pod_status: CheckStatus) -> CheckStatus {
+    pub fn check_status(self, pod_status: CheckStatus) -> CheckStatus {
         match self {
             Self::Instance => pod_status,
             Self::IdentityOnly => CheckStatus::Critical,
@@ -42,7 +43,7 @@ impl Role {
 
 /// A pod's mesh service names, with the Services and catalog records that determine whether the pod
 /// may use those names.
-pub(super) struct PodIdentity<'a> {
+pub struct PodIdentity<'a> {
     pod: &'a Pod,
     services: &'a [&'a Service],
     naming: Naming,
@@ -50,26 +51,42 @@ pub(super) struct PodIdentity<'a> {
     held_name: Option<&'a str>,
     registered_proxies: &'a [&'a EndpointProxy],
     /// The Services that select the pod, without ignored Services.
-    pub(super) selecting: Vec<&'a Service>,
-    pub(super) names: Vec<Name>,
+    pub selecting: Vec<&'a Service>,
+    /// `selecting`, and the Services of other versions of the pod's Argo Rollout.
+    pub naming_services: Vec<&'a Service>,
+    /// The reason why the pod has a stand-in instead of its usual name.
+    pub refusal: Option<ClaimError>,
+    pub names: Vec<Name>,
     /// The name that a new pod would take, if it differs from the name that this pod keeps.
     replacement_name: Option<Name>,
 }
 
 impl<'a> PodIdentity<'a> {
-    pub(super) fn resolve(
+    pub fn resolve(
         pod: &'a Pod,
         held_name: Option<&'a str>,
         registered_proxies: &'a [&'a EndpointProxy],
         services: &'a [&'a Service],
         naming: Naming,
+        owners: &Owners,
     ) -> Self {
         let selecting = claims::selecting_services(pod, services.iter().copied());
-        let mut names = claims::names(pod, &selecting, services, naming);
-        let mut replacement_name = None;
+        let naming_services = claims::naming_services(pod, services);
+        let mut names = claims::names(pod, &naming_services, services, naming);
+        let (mut replacement_name, mut refusal) = (None, None);
+        if let [name] = &mut names[..]
+            && claims::annotated_service_name(pod).is_none()
+        {
+            let namespace = pod.namespace().unwrap_or_default();
+            let error = claims::check_available(&name.service, &namespace, owners).err();
+            refusal = error.filter(|error| !matches!(error, ClaimError::TooMany(_)));
+            if refusal.is_some() {
+                name.service = claims::stand_in_name(&name.service, &namespace, owners);
+            }
+        }
         if let (Some(held_name), [name]) = (held_name, &mut names[..])
             && name.service != held_name
-            && !claims::is_fallback_of(pod, held_name)
+            && !claims::is_stand_in_of(pod, held_name, naming)
             && claims::annotated_service_name(pod).is_none()
             // The Service may be applied just after its workload.
             && (!pod::is_pending(pod) || selecting.is_empty() && naming != Naming::Qualified)
@@ -80,7 +97,7 @@ impl<'a> PodIdentity<'a> {
                 candidates.find(|it| naming.matches_catalog_name(it, &namespace, held_name));
             let held =
                 Name { service: held_name.to_owned(), kubernetes_service, ambiguous: Vec::new() };
-            replacement_name = Some(mem::replace(name, held));
+            (replacement_name, refusal) = (Some(mem::replace(name, held)), None);
         }
         Self {
             pod,
@@ -89,22 +106,25 @@ impl<'a> PodIdentity<'a> {
             held_name,
             registered_proxies,
             selecting,
+            naming_services,
+            refusal,
             names,
             replacement_name,
         }
     }
 
-    pub(super) fn has_kept_name(&self, owners: &Owners) -> bool {
-        let check =
-            |name| claims::check_claim(self.pod, name, &self.selecting, owners, self.naming);
+    pub fn has_kept_name(&self, owners: &Owners) -> bool {
+        let check = |name| self.check_claim(name, owners);
         self.replacement_name.is_some() || self.names.iter().any(|name| check(name).is_err())
     }
 
+    fn check_claim(&self, name: &Name, owners: &Owners) -> Result<(), ClaimError> {
+        claims::check_claim(self.pod, name, &self.naming_services, owners, self.naming)
+    }
+
     /// Returns a warning if a new pod with the same spec would get another name than this pod.
-    pub(super) fn rename_warning(&self, owners: &Owners) -> Option<String> {
+    pub fn rename_warning(&self, owners: &Owners) -> Option<String> {
         let (held, next) = (self.names.first()?, self.replacement_name.as_ref()?);
-        let qualifies =
-            |name| claims::check_claim(self.pod, name, &self.selecting, owners, self.naming);
         // A Service has moved on to another version, and will name that version's pods.
         if claims::is_fallback_of(self.pod, &next.service) {
             return None;
@@ -113,28 +133,27 @@ impl<'a> PodIdentity<'a> {
         let short = self.naming.without_suffix(&held.service, &namespace);
         let short = short.filter(|_| self.naming == Naming::Qualified).unwrap_or(&held.service);
         let (name, next) = (&held.service, &next.service);
-        let account = match qualifies(held) {
+        let account = match self.check_claim(held, owners) {
             Ok(()) => String::new(),
             Err(_) => format!(", and use a ServiceAccount named {short:?}"),
         };
         Some(format!(
-            "this pod keeps the service name {name:?}, but its replacement will be named {next:?} \
-             and have that name's intentions; to keep the name, add the annotation \
+            "this pod keeps the service name {name:?}, but its replacement will make its calls as \
+             {next:?}; to keep the name, add the annotation \
              {LICTOR_PREFIX}{ANNOTATION_SERVICE}: {short:?} to the pod template{account}"
         ))
     }
 
     /// Returns whether the pod is an instance of the service `name` or identity-only. Fails if the
     /// pod may not use that service name.
-    pub(super) fn role_for_name(&self, name: &Name, owners: &Owners) -> Result<Role, ClaimError> {
+    pub fn role_for_name(&self, name: &Name, owners: &Owners) -> Result<Role, ClaimError> {
         if let Some(gateway) = self.gateway_with_name(&name.service) {
             return Err(ClaimError::OfGateway {
                 service: name.service.clone(),
                 gateway: gateway.clone(),
             });
         }
-        let checked = claims::check_claim(self.pod, name, &self.selecting, owners, self.naming);
-        match checked {
+        match self.check_claim(name, owners) {
             Ok(()) if self.is_endpoint_of(&name.service) => Ok(Role::Instance),
             Ok(()) => Ok(self.role_when_unselected(&name.service)),
             Err(_) if self.is_registered_under_owned_name(&name.service, owners) => {
@@ -147,14 +166,14 @@ impl<'a> PodIdentity<'a> {
     fn gateway_with_name(&self, service: &str) -> Option<&String> {
         let namespace = self.pod.metadata.namespace.as_deref()?;
         self.services.iter().find_map(|it| {
-            let gateway = it.annotations().get(lictor_operator_base::contract::GATEWAY_OWNER)?;
+            let gateway = it.annotations().get(crate::contract::GATEWAY_OWNER)?;
             self.naming.matches_catalog_name(&it.name_any(), namespace, service).then_some(gateway)
         })
     }
 
     /// Returns whether the pod needs a default port for `name`. A canary is no instance, but needs
     /// one for the HTTP rules of its service.
-    pub(super) fn is_called(&self, name: &Name, role: Role) -> bool {
+    pub fn is_called(&self, name: &Name, role: Role) -> bool {
         role == Role::Instance
             || self.naming == Naming::Qualified && name.kubernetes_service.is_some()
     }
@@ -168,11 +187,16 @@ impl<'a> PodIdentity<'a> {
         let accepts_any_service = self.names.len() == 1
             && self.replacement_name.is_none()
             && !claims::is_fallback_of(self.pod, service)
-            && !(self.naming == Naming::Qualified && self.has_own_service(service));
+            && !((self.naming == Naming::Qualified || self.is_of_rollout())
+                && self.has_own_service(service));
         self.selecting.iter().any(|selecting| {
             accepts_any_service
                 || self.naming.matches_catalog_name(&selecting.name_any(), &namespace, service)
         })
+    }
+
+    fn is_of_rollout(&self) -> bool {
+        self.pod.labels().contains_key(pod::ROLLOUT_HASH_LABEL)
     }
 
     /// Returns whether a Service with a selector has the name `service`. That selector decides which
@@ -195,11 +219,7 @@ impl<'a> PodIdentity<'a> {
     /// Returns the pod's role in its existing registration as `registered`, or `None` if it may not
     /// keep that registration. The names of a multi-service pod are fixed, so only a single-service
     /// pod can be registered under a name that differs from [`Self::names`].
-    pub(super) fn role_in_existing_registration(
-        &self,
-        registered: &str,
-        owners: &Owners,
-    ) -> Option<Role> {
+    pub fn role_in_existing_registration(&self, registered: &str, owners: &Owners) -> Option<Role> {
         if let [name] = &self.names[..] {
             let name = Name { service: registered.to_owned(), ..name.clone() };
             return self.role_for_name(&name, owners).ok();

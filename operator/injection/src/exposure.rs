@@ -12,16 +12,17 @@ use lictor_api::{
     contract::POD_METRICS_PORT,
     go::parse_bool,
     names::fold,
-    pod_rules::{PodRules, RULES_ANNOTATION},
-};
-use lictor_injection::{
-    probes,
-    prometheus::{PORT_ANNOTATION, SCRAPE_ANNOTATION},
+    pod_rules::{NetworkPort, PodRules, RULES_ANNOTATION},
 };
 use lictor_operator_base::{
     annotations,
     contract::{READY_PORT, REDIRECT},
     pod,
+};
+
+use crate::{
+    probes,
+    prometheus::{PORT_ANNOTATION, SCRAPE_ANNOTATION},
 };
 
 /// The annotation that lists the ports that bypass a transparent pod's sidecar.
@@ -37,6 +38,8 @@ const OPEN_PORTS_FLAG: &str = "--open-inbound-port=";
 pub struct PodExposure {
     /// The pod's lowercase service names.
     pub identities: Vec<String>,
+    /// The mesh names of the other Services whose intentions govern the pod.
+    pub selected_by: Vec<String>,
     pub is_transparent: bool,
     /// The application ports that bypass the sidecar of a transparent pod.
     pub excluded_ports: Vec<u16>,
@@ -61,7 +64,12 @@ impl PodExposure {
     /// `selecting` are the Services that select it.
     pub fn of(pod: &Pod, identities: &[&str], selecting: &[&Service]) -> Self {
         let is_transparent = pod::is_transparent(pod);
-        let annotated = parse_ports(annotations::get(pod.annotations(), EXCLUDE_INBOUND_PORTS));
+        let mut annotated = parse_ports(annotations::get(pod.annotations(), EXCLUDE_INBOUND_PORTS));
+        let items = annotations::list(pod.annotations(), EXCLUDE_INBOUND_PORTS).into_iter();
+        let listed = Vec::from_iter(items.filter_map(|item| item.parse::<NetworkPort>().ok()));
+        // A network without a prefix has all clients.
+        annotated
+            .extend(listed.iter().filter(|item| item.network.parts().1 == 0).map(|item| item.port));
         let mut open = ports_bypassing_sidecar(pod);
         // The rules also open the sidecar's own ports, and application ports that kubelet probes.
         let mut own = parse_ports(annotations::get(pod.annotations(), METRICS_PORT_ANNOTATION));
@@ -72,6 +80,7 @@ impl PodExposure {
         let probed = declared.chain(targeted).filter(|port| open.contains(port));
         let excluded: BTreeSet<u16> = probed.chain(annotated).collect();
         open.extend(excluded.iter().copied().chain(pod::public_ports(pod)));
+        open.extend(listed.iter().map(|item| item.port));
         let summarize = |service: &&Service| {
             let can_block = is_transparent && accepts_external_traffic(service);
             let targets = pod::target_ports(pod, service);
@@ -85,6 +94,7 @@ impl PodExposure {
         };
         Self {
             identities: identities.iter().map(|name| fold(name).into_owned()).collect(),
+            selected_by: Vec::new(),
             is_transparent,
             excluded_ports: excluded.into_iter().collect(),
             services: selecting.iter().map(summarize).collect(),
