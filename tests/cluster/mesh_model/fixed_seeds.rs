@@ -34,13 +34,14 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny for `feed` must hold until the end.
-pub(super) const ROUTINE_WORK: [Operation; 54] = [
+pub(super) const ROUTINE_WORK: [Operation; 56] = [
     SetEdgeRules(Service::Db, Some(EdgeRules::Exclude)),
     SetEdgeRules(Service::Api, Some(EdgeRules::Exclude)),
     SetEdgeRules(Service::Api, Some(EdgeRules::ExcludeFromAdmin)),
     SetEdgeRules(Service::Db, Some(EdgeRules::Admit)),
     SetAttachedRoute(Service::Feed, Some(50)),
     SetSplitter(Service::Api, Some(100)),
+    SetServiceRenamed(Service::Api, true),
     SetAttachedRoute(Service::Api, Some(0)),
     SetSplitter(Service::Api, None),
     SetIntention(Source::Any, Service::Api, None),
@@ -51,6 +52,7 @@ pub(super) const ROUTINE_WORK: [Operation; 54] = [
     SetIntention(Source::ProdNamespace, Service::Db, Some(Access::Deny)),
     SetIntention(Source::ProdNamespace, Service::Db, None),
     DenyInEmergency(Caller::Web, Service::Feed),
+    SetServiceRenamed(Service::Api, false),
     RotateToken(SIDECAR, false),
     RotateToken(Part::Caller(Caller::Web), false),
     RotateToken(Part::Caller(Caller::Jobs), true),

@@ -55,6 +55,8 @@ pub(super) struct Config {
     pub(super) admin_routes: BTreeMap<Service, Version>,
     /// The same percentage as in `splitters`, in a route on the service's Kubernetes Service.
     pub(super) attached_routes: BTreeMap<Service, u8>,
+    /// The services whose Kubernetes Service has another name. Their own rules and routes still apply.
+    pub(super) renamed_services: BTreeSet<Service>,
     pub(super) edge_rules: BTreeMap<Service, EdgeRules>,
     /// The services without a route in the ingress gateway and the API gateway.
     pub(super) unexposed: BTreeSet<Service>,
@@ -138,6 +140,7 @@ impl Model {
             splitters: BTreeMap::new(),
             admin_routes: BTreeMap::new(),
             attached_routes: BTreeMap::new(),
+            renamed_services: BTreeSet::new(),
             edge_rules: BTreeMap::new(),
             unexposed: BTreeSet::new(),
             closed_listener: None,

@@ -43,6 +43,8 @@ pub(super) enum Operation {
     SetAdminRoute(Service, Option<Version>),
     /// Attaches an HTTPRoute or a GRPCRoute to the Kubernetes Service.
     SetAttachedRoute(Service, Option<u8>),
+    /// Gives the Kubernetes Service another name than its pods, and an `appProtocol`.
+    SetServiceRenamed(Service, bool),
     SetExposed(Service, bool),
     SetEdgeRules(Service, Option<EdgeRules>),
     SetLegacyLinked(bool),
@@ -219,6 +221,9 @@ impl Operation {
             {
                 set(&mut model.config.attached_routes, it, percent);
             }
+            SetServiceRenamed(service, is_renamed) if service.has_kubernetes_service() => {
+                include(&mut model.config.renamed_services, service, is_renamed);
+            }
             SetExposed(Service::Db, _) if model.is_certificate_expired => return None,
             SetExposed(it, is_exposed) => include(&mut model.config.unexposed, it, !is_exposed),
             SetEdgeRules(it, Some(EdgeRules::ExcludeFromAdmin)) if !is_http(it) => return None,
@@ -280,6 +285,7 @@ impl Operation {
             SetMaintenance(instance, is_on) => mesh.set_maintenance(instance, is_on),
             SetDefaultPolicy(policy) => mesh.set_default_policy(policy),
             SetAttachedRoute(service, _) => pod::write_route(mesh, after, service),
+            SetServiceRenamed(..) => pod::write_services(mesh, after),
             TakePort(service) => {
                 mesh.port_holder = Some(listeners::take_port(mesh, after, service))
             }

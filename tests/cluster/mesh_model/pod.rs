@@ -144,10 +144,14 @@ pub(super) fn write_services(mesh: &Deployment, model: &Model) {
                 .filter(|it| version.is_none_or(|version| version == it.version()))
                 .partition(|it| model.instances.contains(it));
             let slice = |it: Instance| endpoint_slice(mesh.machine(it.node()), model, it);
+            let alias = alias(model, service).filter(|_| version.is_none());
+            let protocol = alias.as_ref().map(|_| PortProtocol::Http);
             let route = json!({
                 "Namespace": NAMESPACE, "Name": service_name(service, version).name,
                 "MeshService": if version.is_none() { service.name() } else { "" },
-                "ClusterIPs": [family.address(cluster_ip(service, version))], "Ports": [{"Port": PORT}],
+                "OwnService": alias.unwrap_or_default(),
+                "ClusterIPs": [family.address(cluster_ip(service, version))],
+                "Ports": [{"Port": PORT, "Protocol": protocol}],
                 "Slices": Value::from_iter(present.into_iter().map(slice)),
             });
             let removed = Vec::from_iter(absent.iter().map(Instance::to_string));
@@ -158,11 +162,17 @@ pub(super) fn write_services(mesh: &Deployment, model: &Model) {
     put(mesh.server(model, Dc::Dc1), "/v1/internal/service-routes", &changes);
 }
 
+/// Returns the mesh name of the service's Kubernetes Service, if it differs from that of the pods.
+fn alias(model: &Model, service: Service) -> Option<String> {
+    model.config.renamed_services.contains(&service).then(|| format!("front-{}", service.name()))
+}
+
 /// Each instance has its own target port, and therefore its own slice.
 fn endpoint_slice(machine: &Machine, model: &Model, instance: Instance) -> Value {
     let proxy = json!({
         "Service": instance.0.name(), "Address": machine.ip(), "DefaultPort": instance.port(),
         "Port": Registration::of(Part::Sidecar(instance)).public_port(),
+        "SelectedBy": Vec::from_iter(alias(model, instance.0)),
     });
     let state = if model.is_healthy(instance) { "ready" } else { "not-ready" };
     json!({

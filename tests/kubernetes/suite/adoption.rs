@@ -1,6 +1,7 @@
 //! Follows the pages that move a running namespace into the mesh and out of it.
 
 pub(crate) mod load;
+pub(crate) mod ports;
 pub(crate) mod release;
 
 use self::load::Load;

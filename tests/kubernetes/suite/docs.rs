@@ -79,8 +79,8 @@ pub(crate) fn commands(cluster: &Cluster) {
     let runs = |block: &&str| !EXCLUDED_COMMAND_MARKERS.iter().any(|word| block.contains(word));
     for page in fs::read_dir(docs_directory()).expect("there are pages") {
         let page = page.expect("a directory entry").path();
-        // The module `adoption` follows these pages.
-        if page.ends_with("adopt.md") || page.ends_with("leave.md") {
+        // The modules `adoption` and `gateway` follow these pages.
+        if ["adopt.md", "leave.md", "rollouts.md"].iter().any(|name| page.ends_with(name)) {
             continue;
         }
         let text = fs::read_to_string(&page).expect("pages are UTF-8");

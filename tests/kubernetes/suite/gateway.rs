@@ -3,7 +3,9 @@
 pub(crate) mod access_policies;
 pub(crate) mod mesh_routes;
 pub(crate) mod production;
+pub(crate) mod rollouts;
 pub(crate) mod tls;
+mod traffic;
 
 use std::fs;
 

@@ -13,10 +13,9 @@ use crate::{
 
 /// Pods that try to use a service name that another namespace owns. The fields are the pod name,
 /// ServiceAccount, labels and annotations.
-const IMPERSONATING_PODS: [(&str, &str, &str, &str); 5] = [
+const IMPERSONATING_PODS: [(&str, &str, &str, &str); 4] = [
     ("by-account", "japan-app", "", ", lictor.dev/connect-service: japan-app"),
     ("by-annotation", "default", "", ", lictor.dev/connect-service: japan-app"),
-    ("by-service", "default", ", takes: japan-app", ""),
     ("by-case", "japan-app", "", ", lictor.dev/connect-service: JAPAN-APP"),
     ("by-default", "default", "", ", lictor.dev/connect-service: default"),
 ];
@@ -73,6 +72,7 @@ pub(crate) fn is_not_stolen(cluster: &Cluster) {
     }
     let label = ", app.kubernetes.io/name: japan-app";
     all += &impersonating_pod_manifest(cluster, "by-label", "default", label, "");
+    all += &impersonating_pod_manifest(cluster, "by-service", "default", ", takes: japan-app", "");
     apply_manifests(cluster, &all);
 
     assert_requests_are_denied(cluster);
@@ -90,6 +90,8 @@ pub(crate) fn is_not_stolen(cluster: &Cluster) {
         "--timeout=60s",
     ]);
     wait_for_log(cluster, "by-label", &format!("/svc/default.{EVIL} "));
+    wait_for_log(cluster, "by-service", &format!("/svc/japan-app.{EVIL} "));
+    cluster.event(EVIL, "ServiceNameTaken", "by-service");
     wait_for_log(cluster, "stranger", "is not registered");
     // A token that was copied from a running pod authenticates as that pod. A later check shows
     // that the token stops working when the pod is deleted.

@@ -55,9 +55,15 @@ pub(crate) const EGRESS_NAMESPACE: &str = "lictor-egress";
 pub(crate) const ADOPTED_NAMESPACE: &str = "lictor-adopted";
 /// Qualified, transparent namespace whose Services have HTTPRoutes.
 pub(crate) const CANARY_NAMESPACE: &str = "lictor-canary";
+/// Qualified namespace in which the suite plays Flagger.
+pub(crate) const FLAGGER_NAMESPACE: &str = "lictor-flagger";
+/// Qualified namespace in which the suite plays Argo Rollouts.
+pub(crate) const ARGO_NAMESPACE: &str = "lictor-argo";
 /// Transparent namespace whose pod calls a peer.
 pub(crate) const PEERED_NAMESPACE: &str = "lictor-peered";
-pub(crate) const ALL_NAMESPACES: [&str; 22] = [
+pub(crate) const ALL_NAMESPACES: [&str; 24] = [
+    FLAGGER_NAMESPACE,
+    ARGO_NAMESPACE,
     PEERED_NAMESPACE,
     CANARY_NAMESPACE,
     ADOPTED_NAMESPACE,

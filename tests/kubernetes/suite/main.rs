@@ -275,6 +275,10 @@ const PHASES: &[Phase] = &[
             gateway::mesh_routes::conflicts_are_in_both_statuses =>
                 "statuses name an overridden splitter and an explicit upstream",
             gateway::mesh_routes::delete_namespace => "the canary's namespace is deleted",
+            gateway::rollouts::flagger_release_fails_no_request =>
+                "a release with Flagger's objects fails no request, and admits no denied one",
+            gateway::rollouts::argo_release_fails_no_request =>
+                "a release with the objects of Argo Rollouts does the same",
         ],
     ],
     &[sequence![
@@ -358,8 +362,10 @@ const PHASES_WITH_OWN_RELEASE: &[Phase] = &[&[sequence![
     defaults::delete_example => "the example's namespace is deleted",
     adoption::page_fails_no_call => "a namespace joins the mesh under load without a failed call",
     adoption::refused_callers_have_names => "logs, top and suggest name the refused callers",
-    adoption::release::default_account_keeps_the_intentions =>
-        "a blue-green switch between pods without a name fails no call, and admits no denied one",
+    adoption::release::any_account_keeps_the_intentions =>
+        "blue-green switches between any ServiceAccounts fail no call, and admit no denied one",
+    adoption::ports::app_protocol_adds_l7_intentions => "an appProtocol is enough for L7 intentions",
+    adoption::ports::open_to_one_network => "a pod opens a port to one network",
     adoption::leaving_fails_no_call => "a namespace leaves the mesh under load without a failed call",
     defaults::rollback_from_strict_keeps_the_server => "a rollback from the strict profile works",
     rebuild::adopt_with_qualified_names => "a namespace with qualified names joins the mesh",

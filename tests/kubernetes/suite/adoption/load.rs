@@ -11,11 +11,12 @@ pub(crate) struct Load<'a> {
 }
 
 impl<'a> Load<'a> {
-    pub(crate) fn start(cluster: &'a Cluster, pod: &'a str, url: &str) -> Self {
+    /// `urls` are separated by spaces, and called in turn.
+    pub(crate) fn start(cluster: &'a Cluster, pod: &'a str, urls: &str) -> Self {
         let load = Self { cluster, pod };
         load.run(&format!(
-            "echo -n > /tmp/calls; while :; do echo result: $(timeout 10 wget -qO- {url} 2>&1); \
-             sleep 0.05; done >> /tmp/calls 2>&1 & echo $! > /tmp/load"
+            "echo -n > /tmp/calls; while :; do for url in {urls}; do \
+             echo result: $(timeout 10 wget -qO- $url 2>&1); sleep 0.05; done; done >> /tmp/calls 2>&1 & echo $! > /tmp/load"
         ));
         load.wait_for_more_calls();
         load

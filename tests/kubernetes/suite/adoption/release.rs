@@ -1,4 +1,4 @@
-//! Switches a Service between two versions under load.
+//! Switches a Service between versions under load.
 
 use serde_json::json;
 
@@ -8,60 +8,89 @@ use crate::{
     workloads::{FOREVER, pod, single},
 };
 
-const SERVE: &str =
+pub(super) const SERVE: &str =
     "trap 'exit 0' TERM; echo ok > /tmp/index.html; httpd -f -p 8080 -h /tmp & wait";
-const URL: &str = "http://suite-shop";
+const URLS: &str = "http://suite-shop http://127.0.0.1:5000";
+const UPSTREAM: &str = ", lictor.dev/connect-service-upstreams: \"suite-shop:5000\"";
 
-fn kubectl(cluster: &Cluster, arguments: &[&str]) -> String {
+pub(super) fn kubectl(cluster: &Cluster, arguments: &[&str]) -> String {
     cluster.kubectl(&[&["-n", NAMESPACE], arguments].concat())
 }
 
-fn pod_manifest(cluster: &Cluster, name: &str, account: &str, line: &str) -> String {
-    let labels = (format!("{{app: {account}}}"), format!("{{release: {name}}}"));
-    single(name, &pod(cluster, account, "", "true", line).replacen(&labels.0, &labels.1, 1))
+/// Starts pods, each given as its name, ServiceAccount, annotations and command. Each has its name
+/// in the label `release`.
+pub(super) fn start_pods(cluster: &Cluster, pods: &[(&str, &str, &str, &str)]) {
+    let manifests = String::from_iter(pods.iter().map(|(name, account, annotations, line)| {
+        let labels = (format!("{{app: {account}}}"), format!("{{release: {name}}}"));
+        let template = pod(cluster, account, annotations, "true", line);
+        let account = format!(
+            "---\n{{apiVersion: v1, kind: ServiceAccount, metadata: {{name: {account}}}}}\n"
+        );
+        account + &single(name, &template.replacen(&labels.0, &labels.1, 1))
+    }));
+    cluster.apply_to(NAMESPACE, &manifests).expect("the pods are admitted");
+    kubectl(cluster, &["wait", "--for=condition=Ready", "pod", "-l", "release", "--timeout=90s"]);
 }
 
-fn select(cluster: &Cluster, version: &str) {
-    let spec =
-        json!({"selector": {"release": version}, "ports": [{"port": 80, "targetPort": 8080}]});
+pub(super) fn select(cluster: &Cluster, version: &str, protocol: &str) {
+    let port = json!({"port": 80, "targetPort": 8080, "appProtocol": protocol});
+    let spec = json!({"selector": {"release": version}, "ports": [port]});
     let metadata = json!({"name": "suite-shop"});
     let service =
         json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec});
     cluster.apply_to(NAMESPACE, &service.to_string()).expect("the Service applies");
 }
 
-/// Everyone may call the pods that have no other name, as `green` does until the switch.
-pub(crate) fn default_account_keeps_the_intentions(cluster: &Cluster) {
-    select(cluster, "blue");
-    let pods = [
-        pod_manifest(cluster, "blue", "default", SERVE),
-        pod_manifest(cluster, "green", "default", SERVE),
-        pod_manifest(cluster, "customer", "default", FOREVER),
-        pod_manifest(cluster, "intruder", "batch", FOREVER),
-    ];
-    cluster.apply_to(NAMESPACE, &pods.concat()).expect("the pods are admitted");
-    kubectl(cluster, &["wait", "--for=condition=Ready", "pod", "-l", "release", "--timeout=90s"]);
-    let fallback = format!("default.{NAMESPACE}");
-    let allow = |source: &str, destination: &str| {
-        let sources = json!([{"name": source, "action": "allow"}]);
-        json!({"destination": {"name": destination}, "sources": sources})
+pub(super) fn pod_url(cluster: &Cluster, pod: &str) -> String {
+    let address = kubectl(cluster, &["get", "pod", pod, "-o=jsonpath={.status.podIP}"]);
+    format!("http://{}", std::net::SocketAddr::new(address.parse().expect("an address"), 8080))
+}
+
+/// `green` and `red` are open to the intruder until the Service selects them, and only the Service's
+/// intention admits the customer.
+pub(crate) fn any_account_keeps_the_intentions(cluster: &Cluster) {
+    select(cluster, "blue", "example.com/own");
+    start_pods(
+        cluster,
+        &[
+            ("blue", "default", "", SERVE),
+            ("green", "default", "", SERVE),
+            ("red", "suite-runner", "", SERVE),
+            ("customer", "suite-customer", UPSTREAM, FOREVER),
+            ("intruder", "batch", UPSTREAM, FOREVER),
+        ],
+    );
+    let intentions = |destination: &str, sources: &[(&str, &str)]| {
+        let sources = sources.iter().map(|(name, action)| json!({"name": name, "action": action}));
+        json!({"destination": {"name": destination}, "sources": Vec::from_iter(sources)})
     };
+    let (open, shop) = ([("batch", "allow")], [("suite-customer", "allow"), ("batch", "deny")]);
     let resources = [
-        ("ServiceIntentions", "suite-shop", allow(&fallback, "suite-shop")),
-        ("ServiceIntentions", "suite-open", allow("*", &fallback)),
+        ("ServiceIntentions", "suite-shop", intentions("suite-shop", &shop)),
+        ("ServiceIntentions", "suite-open", intentions(&format!("default.{NAMESPACE}"), &open)),
+        ("ServiceIntentions", "suite-runner", intentions("suite-runner", &open)),
     ];
     cluster.apply_resources(NAMESPACE, "Synced", &resources);
-    wait_for_text("ok", || call(cluster, "customer", URL));
+    let red = pod_url(cluster, "red");
+    wait_for_text("ok", || call(cluster, "intruder", &red));
+    for url in URLS.split(' ') {
+        wait_for_text("ok", || call(cluster, "customer", url));
+    }
 
     let (allowed, denied) =
-        (Load::start(cluster, "customer", URL), Load::start(cluster, "intruder", URL));
-    select(cluster, "green");
-    allowed.wait_for_more_calls();
-    kubectl(cluster, &["delete", "pod", "blue"]);
+        (Load::start(cluster, "customer", URLS), Load::start(cluster, "intruder", URLS));
+    for (old, new) in [("blue", "green"), ("green", "red")] {
+        select(cluster, new, "example.com/own");
+        allowed.wait_for_more_calls();
+        kubectl(cluster, &["delete", "pod", old]);
+    }
     allowed.finish(true);
     denied.finish(false);
-    let objects =
-        ["service/suite-shop", "serviceintentions/suite-shop", "serviceintentions/suite-open"];
-    kubectl(cluster, &[&["delete"], &objects[..]].concat());
-    kubectl(cluster, &["delete", "pod", "-l", "release"]);
+
+    assert_eq!(call(cluster, "customer", &red).as_deref(), Ok("ok"));
+    call(cluster, "intruder", &red).expect_err("the Service's deny wins at every address");
+    let found = cluster.client("dig +short suite-shop.service.consul ANY");
+    assert!(!found.is_empty() && red.contains(&found), "{found}");
+    let check = |source| cluster.lictor(&["intention", "check", source, "suite-runner"]);
+    assert!(check("suite-customer").is_ok() && check("batch").is_err());
 }

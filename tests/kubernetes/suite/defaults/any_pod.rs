@@ -22,7 +22,10 @@ fn add_intention(cluster: &Cluster, resource: &str, action: &str, condition: &st
 }
 
 fn wait_for_refusal(cluster: &Cluster) {
-    eventually("the call fails", 20, || call(cluster).map_or(Ok(()), Err));
+    eventually("the call is refused", 20, || match call(cluster) {
+        Err(error) if error.contains("wget:") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
 }
 
 pub(crate) fn default_account_calls_by_its_own_intention(cluster: &Cluster) {

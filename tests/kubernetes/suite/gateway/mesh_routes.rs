@@ -1,51 +1,13 @@
 //! Tests an HTTPRoute on a Service. `conformance.sh` tests its matches and filters.
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
 
-use super::install_crds;
-use crate::{
-    kubectl::{CANARY_NAMESPACE, Cluster, QUALIFIED_LABEL, TRANSPARENT_LABELS, eventually},
-    stream::Stream,
-};
+use super::{install_crds, traffic::Traffic};
+use crate::kubectl::{CANARY_NAMESPACE, Cluster, QUALIFIED_LABEL, TRANSPARENT_LABELS, eventually};
 
 const REQUEST: &str = "echo $(timeout 10 wget -qO- http://menu 2>&1 || echo failed)";
 const DENIED: &str = "wget: server returned error: HTTP/1.1 403 Forbidden failed";
-/// Number of consecutive responses that show where the traffic goes.
-const SAMPLE_SIZE: usize = 40;
-
-/// Continuous requests from three clients in the pod `diner`.
-struct Traffic {
-    responses: Stream,
-    expected: &'static [&'static str],
-}
-
-impl Traffic {
-    fn start(expected: &'static [&'static str]) -> Self {
-        let line = format!("for i in 1 2 3; do while {REQUEST}; do sleep 0.02; done & done; wait");
-        let exec = ["-n", CANARY_NAMESPACE, "exec", "diner", "-c", "app", "--", "sh", "-c", &line];
-        Self { responses: Stream::kubectl(&exec), expected }
-    }
-
-    /// Waits for exactly these responses. Panics on one that is neither previous nor new.
-    fn wait_for(&mut self, expected: &'static [&'static str]) {
-        let allowed = [self.expected, expected].concat();
-        let check = |line: &str| {
-            let found = allowed.iter().copied().find(|response| *response == line);
-            found.unwrap_or_else(|| panic!("expected one of {allowed:?}: {line}"))
-        };
-        for (_, line) in self.responses.arrived() {
-            check(&line);
-        }
-        let (mut sample, wanted) = (Vec::new(), BTreeSet::from_iter(expected.iter().copied()));
-        self.responses.wait_for(&format!("the responses are {expected:?}"), 40, |line| {
-            sample.push(check(line));
-            sample.last_chunk::<SAMPLE_SIZE>().is_some_and(|it| BTreeSet::from(*it) == wanted)
-        });
-        self.expected = expected;
-    }
-}
+const DINER: (&str, &str) = (CANARY_NAMESPACE, "diner");
 
 fn kubectl(cluster: &Cluster, arguments: &[&str]) -> String {
     cluster.kubectl(&[&["-n", CANARY_NAMESPACE], arguments].concat())
@@ -98,7 +60,7 @@ pub(crate) fn canary_fails_no_request(cluster: &Cluster) {
         cluster.exec(CANARY_NAMESPACE, "diner", both).unwrap_or_else(|error| error)
     });
 
-    let mut traffic = Traffic::start(&["v1"]);
+    let mut traffic = Traffic::start(DINER, REQUEST, &["v1"]);
     let stages: [(u32, &[&str]); 4] =
         [(0, &["v1"]), (25, &["v1", "v2"]), (75, &["v1", "v2"]), (100, &["v2"])];
     for (percent, responses) in stages {
@@ -115,7 +77,7 @@ pub(crate) fn canary_fails_no_request(cluster: &Cluster) {
 }
 
 pub(crate) fn denied_backend_stays_denied(cluster: &Cluster) {
-    let mut traffic = Traffic::start(&["v1"]);
+    let mut traffic = Traffic::start(DINER, REQUEST, &["v1"]);
     set_weights(cluster, &[("menu", 1), ("vault", 1)]);
     traffic.wait_for(&["v1", DENIED]);
     set_weights(cluster, &[("vault", 1)]);

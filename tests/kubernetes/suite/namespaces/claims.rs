@@ -50,18 +50,20 @@ pub(crate) fn foreign_names_are_refused(cluster: &Cluster) {
 
     let message = cluster.event(LEGACY, "ServiceNameTaken", "impostor");
     assert!(message.contains(&name), "{message}");
-    let log = eventually("the sidecar runs", 60, || {
+    let stand_in = format!("{name}.{LEGACY}");
+    eventually("the pod has a name of its own namespace", 60, || {
         let log =
             cluster.try_kubectl(&["-n", LEGACY, "logs", "impostor", "-c", "lictor-sidecar"])?;
-        if log.is_empty() { Err("its log is empty".to_owned()) } else { Ok(log) }
+        assert!(!log.contains(&format!("/svc/{name} ")), "{log}");
+        log.contains(&format!("/svc/{stand_in} ")).then_some(()).ok_or(log)
     });
-    assert!(!log.contains("certificate issued"), "{log}");
     let catalog = cluster.client(&request("GET", "/v1/catalog/services", cluster.token(), ""));
     assert!(catalog.contains(&format!("shop.{PRODUCTION}")), "{catalog}");
-    assert!(!catalog.contains(&name), "{catalog}");
-    assert_eq!(owned_names(cluster, LEGACY), ["till", "till-admin"]);
+    assert!(!catalog.contains(&format!("\"{name}\"")), "{catalog}");
     let objects = ["pod/impostor", &format!("serviceaccount/{name}")];
     cluster.kubectl(&[&["-n", LEGACY, "delete"], &objects[..]].concat());
+    eventually("the stand-in is free", 30, || cluster.lictor(&["claims", "release", &stand_in]));
+    assert_eq!(owned_names(cluster, LEGACY), ["till", "till-admin"]);
 }
 
 pub(crate) fn label_renames_nothing(cluster: &Cluster) {
