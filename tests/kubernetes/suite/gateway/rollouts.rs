@@ -10,7 +10,7 @@ use crate::{
 };
 
 const REQUEST: &str = "echo $(timeout 10 wget -qO- http://api 2>&1 || echo failed)";
-const DENIED_REQUEST: &str = "timeout 10 wget -qO- http://api 2> /dev/null || printf refused; echo";
+const DENIED_REQUEST: &str = "echo $(timeout 10 wget -qO- http://api 2> /dev/null || echo refused)";
 const ARGO_HASH: &str = "rollouts-pod-template-hash";
 
 /// The page's application, with an allowed and a denied caller.
