@@ -5,6 +5,7 @@
 #                                              in namespace lictor as docs/kubernetes/install.md says
 #        tests/kubernetes/scale.sh PODS SERVICES   spreads the pods over Services and measures routes instead
 #        tests/kubernetes/scale.sh PODS SERVICES rebuild   restores snapshots and measures the rebuilds instead
+#        tests/kubernetes/scale.sh PODS SERVICES selector   measures how soon a changed selector takes effect instead
 #
 # Prints how long a new leader takes for them and in how many transactions, the operator's memory, and how soon a
 # pod that is not ready any more is out of DNS. With SERVICES, prints how soon a real sidecar uses a changed
