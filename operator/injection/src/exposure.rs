@@ -65,11 +65,7 @@ impl PodExposure {
     pub fn of(pod: &Pod, identities: &[&str], selecting: &[&Service]) -> Self {
         let is_transparent = pod::is_transparent(pod);
         let mut annotated = parse_ports(annotations::get(pod.annotations(), EXCLUDE_INBOUND_PORTS));
-        let items = annotations::list(pod.annotations(), EXCLUDE_INBOUND_PORTS).into_iter();
-        let listed = Vec::from_iter(items.filter_map(|item| item.parse::<NetworkPort>().ok()));
-        // A network without a prefix has all clients.
-        annotated
-            .extend(listed.iter().filter(|item| item.network.parts().1 == 0).map(|item| item.port));
+        annotated.extend(ports_open_to_every_network(pod));
         let mut open = ports_bypassing_sidecar(pod);
         // The rules also open the sidecar's own ports, and application ports that kubelet probes.
         let mut own = parse_ports(annotations::get(pod.annotations(), METRICS_PORT_ANNOTATION));
@@ -80,7 +76,7 @@ impl PodExposure {
         let probed = declared.chain(targeted).filter(|port| open.contains(port));
         let excluded: BTreeSet<u16> = probed.chain(annotated).collect();
         open.extend(excluded.iter().copied().chain(pod::public_ports(pod)));
-        open.extend(listed.iter().map(|item| item.port));
+        open.extend(network_ports(pod).map(|item| item.port));
         let summarize = |service: &&Service| {
             let can_block = is_transparent && accepts_external_traffic(service);
             let targets = pod::target_ports(pod, service);
@@ -127,6 +123,7 @@ fn prometheus_scrape_ports(pod: &Pod, service: &Service) -> Vec<u16> {
 /// sidecar. Needs the pod's full spec.
 pub fn open_application_ports(pod: &Pod) -> BTreeSet<u16> {
     let mut open = ports_bypassing_sidecar(pod);
+    open.extend(ports_open_to_every_network(pod));
     let Some(sidecar) = pod::sidecar(pod) else { return open };
     let relays = probes::existing_relays(|name| {
         sidecar.env.iter().flatten().find(|variable| variable.name == name)?.value.as_deref()
@@ -161,6 +158,16 @@ fn ports_bypassing_sidecar(pod: &Pod) -> BTreeSet<u16> {
         Some(rules) => rules.open_ports,
         None => parse_ports(open_ports_flag_value(pod)),
     }
+}
+
+fn network_ports(pod: &Pod) -> impl Iterator<Item = NetworkPort> {
+    let items = annotations::list(pod.annotations(), EXCLUDE_INBOUND_PORTS);
+    items.into_iter().filter_map(|item| item.parse().ok())
+}
+
+/// Returns the ports with a network such as `0.0.0.0/0`.
+fn ports_open_to_every_network(pod: &Pod) -> impl Iterator<Item = u16> {
+    network_ports(pod).filter(|item| item.network.parts().1 == 0).map(|item| item.port)
 }
 
 fn open_ports_flag_value(pod: &Pod) -> Option<&str> {

@@ -437,12 +437,24 @@ fn ports(
     if names.len() > 1 {
         return Some(vec![pod::port_at_index(pod, place)?]);
     }
-    let service = naming_service(&names[place], selecting);
-    let main_port = |service| {
+    let registered = registered_default_port(context).first().map(|port| port.port);
+    let main_port = |service: &Service| {
         let protocol = context.protocols.map(|protocols| protocols.of(&names[place].service));
-        let registered = registered_default_port(context).first().map(|port| port.port);
         protocols::main_port(pod, service, protocol, registered)
     };
+    // A further Service must not move the default port away from the callers of an earlier one.
+    let service = naming_service(&names[place], selecting).map(|best| {
+        let namespace = pod.namespace().unwrap_or_default();
+        let is_own = context.naming.matches_catalog_name(
+            &best.name_any(),
+            &namespace,
+            &names[place].service,
+        );
+        let others = selecting.iter().copied().filter(|other| !protocols::is_for_monitoring(other));
+        let mut candidates = [best].into_iter().chain(others);
+        let kept = candidates.find(|service| main_port(service) == registered);
+        kept.filter(|_| !is_own && registered.is_some()).unwrap_or(best)
+    });
     let ports = match service.filter(|service| pod::tcp_service_ports(service).next().is_some()) {
         // Do not fall back to a container port for an unresolved `targetPort`. Traffic could then
         // bypass a proxy that the Service points to.

@@ -221,9 +221,7 @@ impl Operation {
             {
                 set(&mut model.config.attached_routes, it, percent);
             }
-            SetServiceRenamed(service, is_renamed) if service.has_kubernetes_service() => {
-                include(&mut model.config.renamed_services, service, is_renamed);
-            }
+            SetServiceRenamed(of, is_on) => include(&mut model.config.renamed_services, of, is_on),
             SetExposed(Service::Db, _) if model.is_certificate_expired => return None,
             SetExposed(it, is_exposed) => include(&mut model.config.unexposed, it, !is_exposed),
             SetEdgeRules(it, Some(EdgeRules::ExcludeFromAdmin)) if !is_http(it) => return None,

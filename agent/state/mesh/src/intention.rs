@@ -67,8 +67,9 @@ pub fn decide(state: &State, source: &str, destination: &str, default_allow: boo
 /// Returns the name whose intentions decide the calls from `source` to `destination`. That can be
 /// another name of the destination's pods (see [`crate::selection`]).
 pub fn deciding_name<'a>(state: &State, source: &str, destination: &'a str) -> Cow<'a, str> {
-    let pod = selection::typical_pod(state, destination);
-    let Some(names) = pod.and_then(selection::governing_names) else { return destination.into() };
+    let Some(names) = selection::names_behind(state, destination) else {
+        return destination.into();
+    };
     let rank = |name: &String| {
         let row = find_for_name(state, source, name);
         let strength = row.map(|row| {

@@ -10,7 +10,7 @@ use lictor_api::{
         catalog::NodeService,
         claim::MACHINES,
         config_entry::ServiceDefaults,
-        kubernetes::{PodSettings, PortProtocol, PortProtocols, is_identity_only},
+        kubernetes::{PodSettings, PortProtocol, PortProtocols, ServiceRoute, is_identity_only},
     },
 };
 use lictor_core::state::{ConfigEntries, State};
@@ -37,12 +37,37 @@ pub(crate) fn typical_pod<'a>(state: &'a State, service: &str) -> Option<&'a Nod
         .or_else(|| pods().next())
 }
 
-/// Returns the names whose intentions govern the default port of a pod, starting with its own.
-/// Returns `None` if no Service with another name selects the pod.
-pub(crate) fn governing_names(proxy: &NodeService) -> Option<Vec<String>> {
+/// Returns the names whose intentions govern `port` of a pod, starting with its own. Returns `None`
+/// if no Service with another name selects the pod.
+fn governing_names(proxy: &NodeService, port: u16) -> Option<Vec<String>> {
     let pod = PodSettings::of_selected(proxy)?;
-    let others = pod.services_at(proxy.proxy.local_service_port);
-    Some(proxy.endpoint_identity().into_iter().chain(others).map(str::to_owned).collect())
+    let names = proxy.endpoint_identity().into_iter().chain(pod.services_at(port));
+    Some(names.map(str::to_owned).collect())
+}
+
+/// Returns the [`governing_names`] for the calls to `service`.
+pub(crate) fn names_behind(state: &State, service: &str) -> Option<Vec<String>> {
+    if let Some(proxy) = typical_pod(state, service) {
+        return governing_names(proxy, proxy.proxy.local_service_port);
+    }
+    let mut slices = routes_named(state, service).flat_map(|route| &route.slices);
+    slices.find_map(|slice| {
+        let mut proxies = slice.endpoints.iter().flat_map(|endpoint| &endpoint.proxies);
+        let selected = proxies.find(|proxy| {
+            proxy.selected_by.iter().any(|name| name.eq_ignore_ascii_case(service))
+        })?;
+        let mut pods = state.catalog.connect_instances(&selected.service);
+        let pod = pods.find(|pod| pod.service.address.parse() == Ok(selected.address))?;
+        governing_names(pod.service, slice.ports.first()?.port)
+    })
+}
+
+/// Returns the routes of the Services named `service` whose pods have other names. Such a Service
+/// has no registrations unless it leads to their default port.
+fn routes_named<'a>(state: &'a State, service: &'a str) -> impl Iterator<Item = &'a ServiceRoute> {
+    let keys = state.service_routes.leading_to(&service_key(service));
+    let routes = keys.filter_map(|key| state.service_routes.get(key)).map(|stored| &stored.route);
+    routes.filter(move |route| route.own_service.eq_ignore_ascii_case(service))
 }
 
 /// Returns the service whose `service-defaults` entry configures the inbound side of a sidecar.
@@ -50,7 +75,7 @@ pub(crate) fn settings_service<'a>(
     entries: &ConfigEntries,
     proxy: &'a NodeService,
 ) -> Cow<'a, str> {
-    let mut names = governing_names(proxy).into_iter().flatten();
+    let mut names = governing_names(proxy, proxy.proxy.local_service_port).into_iter().flatten();
     let configured = names.find(|name| entries.find::<ServiceDefaults>(name).is_some());
     configured.map_or_else(|| proxy.endpoint_identity().unwrap_or_default().into(), Cow::Owned)
 }
@@ -111,13 +136,10 @@ pub fn has_requests(state: &State, service: &str) -> bool {
     let in_pod = |proxy: &NodeService| {
         is_http(&settings_service(entries, proxy)) || has_http_port(&port_protocols(entries, proxy))
     };
-    // A Service for another port than the default port has no registrations of its own.
     let in_route = || {
-        let keys = state.service_routes.leading_to(&service_key(service));
-        keys.filter_map(|key| state.service_routes.get(key)).any(|stored| {
-            stored.route.own_service.eq_ignore_ascii_case(service)
-                && stored.route.ports.iter().any(|port| port.protocol.is_some())
-        })
+        routes_named(state, service)
+            .flat_map(|route| &route.ports)
+            .any(|port| port.protocol.is_some())
     };
     is_http(service)
         || !insists_on_tcp(entries, service)
@@ -125,7 +147,7 @@ pub fn has_requests(state: &State, service: &str) -> bool {
 }
 
 /// Returns whether `service` belongs to Kubernetes and has no pods, so that its `appProtocol` is
-/// unknown. Its L7 intentions must stay valid while it is scaled to zero.
+/// unknown. Its L7 intentions must be in place before the first pod starts.
 pub fn may_declare_http(state: &State, service: &str) -> bool {
     state.claims.owner(service).is_some_and(|owner| owner != MACHINES)
         && state.catalog.connect_instances(service).next().is_none()

@@ -61,9 +61,9 @@ pub fn check_change(state: &State, command: &Command) -> Result<(), InvalidEntry
     {
         check_source(source).map_err(InvalidEntry::Rule)?;
     }
-    chain::check::check_change(state, command, |next_state, service, was_declared| {
+    chain::check::check_change(state, command, |next_state, service, may_be_unknown| {
         selection::has_requests(next_state, service)
-            || was_declared && selection::may_declare_http(next_state, service)
+            || may_be_unknown && selection::may_declare_http(next_state, service)
     })
 }
 

@@ -176,8 +176,15 @@ fn with_reason(facts: &ExplainFacts, text: String, reason: &str) -> String {
 }
 
 /// The user may have denied the traffic on purpose, so the advice starts with "to allow it".
-fn denial_advice(facts: &ExplainFacts, service: &str, decision: &IntentionDecision) -> String {
+pub(super) fn denial_advice(
+    facts: &ExplainFacts,
+    service: &str,
+    decision: &IntentionDecision,
+) -> String {
     let source = &facts.source.name;
+    // The deny of another Service that selects the same pods would outlast an allow for `service`.
+    let named = decision.intention.as_ref().map(|intention| intention.destination_name.as_str());
+    let service = named.filter(|name| !Pattern::parse(name).is_wildcard()).unwrap_or(service);
     let create = |flag: &str| {
         let (source, service) = (shell_quote(source), shell_quote(service));
         format!("to allow it: lictor intention create {flag}{source} {service}")

@@ -52,7 +52,7 @@ fn certificate_finding(
     now: i64,
 ) -> Finding {
     let at = address(row);
-    let service = row.service.mesh_destination().unwrap_or_default();
+    let service = row.service.endpoint_identity().unwrap_or_default();
     let broken =
         |text: String, mend: String| Finding::new(Verdict::Broken, "certificate", text, mend);
     let certificate = match shown {

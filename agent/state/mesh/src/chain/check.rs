@@ -28,8 +28,8 @@ pub(crate) type DeclaresHttp<'a> = &'a dyn Fn(&str) -> bool;
 static NODE_KINDS: [&str; 3] = [SERVICE_RESOLVER, SERVICE_ROUTER, SERVICE_SPLITTER];
 
 /// Checks that the config entries would still be consistent after applying `command`.
-/// `declares_http` is a [`DeclaresHttp`] that also gets the state after the command, and whether the
-/// service's stored intentions already rely on an `appProtocol`.
+/// `declares_http` is a [`DeclaresHttp`] that also gets the state after the command, and whether an
+/// unknown `appProtocol` suffices. It does not if the command removes the service's HTTP protocol.
 ///
 /// # Errors
 /// [`InvalidEntry::Rule`] if the entries would conflict with each other.
@@ -58,10 +58,7 @@ pub(crate) fn check_change(
         &mut ChangedTopics::default(),
     );
     let declares_http = |service: &str| {
-        let stored = state.config_entries.intentions_for(service);
-        let was_declared = stored.is_some_and(|entry| feature_needing_http(entry).is_some())
-            && !is_http(&protocol(&state.config_entries, service));
-        declares_http(&next_state, service, was_declared)
+        declares_http(&next_state, service, !is_http(&protocol(&state.config_entries, service)))
     };
     let entries = &next_state.config_entries;
     EntryChange { kind, name, entries, declares_http: &declares_http }.check()

@@ -322,6 +322,20 @@ fn reports_sidecar_port_and_certificate_problems() {
 }
 
 #[test]
+fn alias_presents_the_certificate_of_its_pod() {
+    let mut facts = healthy_facts();
+    let alias =
+        std::sync::Arc::make_mut(&mut facts.destination.endpoints.as_mut().unwrap()[0].service);
+    let meta = [("pod-uid", "u"), ("k8s-pod-identity", "green")];
+    alias.meta.extend(meta.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let Some(SidecarProbe::Certificate(shown)) = facts.shown.get_mut(DB) else { unreachable!() };
+    shown.identity = shown.identity.replace("/svc/db", "/svc/green");
+    let findings = evaluate_facts(&facts);
+    let certificate = findings.iter().find(|finding| finding.subject == "certificate").unwrap();
+    assert_eq!(certificate.verdict, Verdict::Ok, "{certificate:?}");
+}
+
+#[test]
 fn verdict_is_unknown_without_leader() {
     assert_fault_is_reported(Verdict::Unknown, "has no leader", |facts| {
         facts.leader = Ok(String::new());

@@ -183,6 +183,20 @@ proptest! {
 }
 
 #[test]
+fn check_follows_a_service_without_registrations_to_its_port() {
+    let mut state = shop_state();
+    let pod = green_pod(&[("api", 9090), ("admin", 9090)], &[]);
+    register(&mut state, "n1", pod, CheckStatus::Passing);
+    let mut route = route_to_green();
+    Arc::make_mut(&mut route.slices[0]).ports[0].port = 9090;
+    apply(&mut state, store_route_command("east", route));
+    apply(&mut state, intention_command("web", "green", Allow));
+    assert_eq!(intention::deciding_name(&state, "web", "api"), "green");
+    apply(&mut state, intention_command("web", "admin", Deny));
+    assert_eq!(intention::deciding_name(&state, "web", "api"), "admin");
+}
+
+#[test]
 fn callers_of_the_service_reach_pods_with_another_name() {
     let mut state = shop_state();
     apply(&mut state, store_route_command("east", route_to_green()));
@@ -247,6 +261,7 @@ fn declared_protocol_applies_unless_service_defaults_choose_one() {
 fn l7_intentions_need_only_a_declared_protocol() {
     let (mut state, mut pod) = (shop_state(), green_pod(&[("api", 8080)], &[]));
     let write = path_intentions("api", "allow", "/public");
+    check_change(&state, &write).expect("the first pod may declare HTTP");
     register_alias(&mut state, &pod);
     assert!(check_change(&state, &write).is_err());
     declare_http(&mut pod);

@@ -130,6 +130,15 @@ fn resource_advice_has_short_names_and_namespaces() {
 }
 
 #[test]
+fn advice_names_the_selecting_service_that_denies() {
+    let facts = facts_for("web.prod", "db.prod");
+    let intention = json!({"SourceName": "web.prod", "DestinationName": "admin.prod"});
+    let decision = from_json(json!({"Allowed": false, "Intention": intention}));
+    let advice = crate::explain::authorization::denial_advice(&facts, "db.prod", &decision);
+    assert!(advice.ends_with("create -replace web.prod admin.prod"), "{advice}");
+}
+
+#[test]
 fn pod_advice_has_kubernetes_names() {
     let mut facts = facts_for("web.staging", "db.prod");
     facts.source.endpoints = Ok(vec![pod_proxy("direct", "web")]);
