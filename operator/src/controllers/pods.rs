@@ -89,8 +89,6 @@ pub fn start<S: Servers>(tasks: &Tasks, context: &Arc<Context<S>>) {
         "controllers.pods.protocols",
         copy_to_view(context.protocols.subscribe(), Arc::clone(&shared), View::set_protocols),
     );
-    // The first reconciliation would otherwise remove the aliases.
-    shared.view.lock().set_feature_level(*context.feature_level.borrow());
     tasks.spawn_until_shutdown(
         "controllers.pods.level",
         copy_to_view(

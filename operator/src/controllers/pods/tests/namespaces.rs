@@ -206,3 +206,21 @@ async fn instances_follow_the_endpoints_of_a_service_without_selector() {
         assert_eq!(identities(&servers), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn service_for_another_port_leaves_the_first_one_in_the_catalog() {
+    let servers = MemoryServers::default();
+    let mut leader = Leader::new(&servers);
+    leader.apply_namespace("prod", "true");
+    leader.apply_service("prod", "web", Some("green"));
+    leader.apply_pod("prod", "green", "green", 1, "Running");
+    leader.warnings().await;
+    let admin = json!({"metadata": {"name": "admin", "namespace": "prod"},
+        "spec": {"selector": {"app": "green"}, "ports": [{"port": 9090}]}});
+    leader.view.lock().service(Event::Apply(serde_json::from_value(admin).unwrap()));
+    leader.warnings().await;
+    leader.settle().await;
+    assert_eq!(identities(&servers), ["green-0=green.prod:8080"]);
+    let ids = Vec::from_iter(registered_instances(&servers).into_iter().map(|(id, ..)| id));
+    assert_eq!(ids, ["green-0-green.prod", "green-0-web.prod"]);
+}

@@ -86,23 +86,3 @@ async fn all_versions_of_an_argo_rollout_have_the_name_of_its_service() {
         assert_eq!(registered.values().next().unwrap().proxies[0].service, "web");
     }
 }
-
-#[tokio::test(start_paused = true)]
-async fn service_for_another_port_leaves_the_first_one_in_the_catalog() {
-    let servers = MemoryServers::default();
-    let claim = Claim { service: "*.shop".into(), namespace: "shop".into(), ..Claim::default() };
-    servers.state().claims.insert("*.shop".to_owned(), claim);
-    let mut leader = Leader::new(&servers);
-    let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "v2", "uid": "r",
-        "controller": true});
-    let extra =
-        json!({"metadata": {"ownerReferences": [owner]}, "spec": {"serviceAccountName": "v2"}});
-    let mut admin = Service::clone(&service("shop", "admin", "blue"));
-    admin.spec.as_mut().unwrap().ports = serde_json::from_value(json!([{"port": 9090}])).unwrap();
-    let services = [service("shop", "web", "blue"), Arc::new(admin)];
-    for (count, governing) in [(1, "web.shop"), (2, "admin.shop,web.shop")] {
-        leader.reconcile(vec![blue_pod(extra.clone())], &services[..count], all_namespaces()).await;
-        leader.settle().await;
-        assert_eq!(describe(&leader, &servers)[..3], [governing, "", "v2.shop,web.shop"]);
-    }
-}
