@@ -50,6 +50,7 @@ def measure() -> None:
     request("POST", "/api/v1/namespaces", {"metadata": {"name": SPACE}})
     roots = f"{CORE}/configmaps/lictor-roots"
     until("the namespace has the roots", 30, lambda: "roots.pem" in request("GET", roots, accept=(404,)))
+    create_service("scale-target", {"app": "scale-target"})
     create_real_pod("scale-target", SERVE)
     create_real_pod("scale-few")
     address, _ = (wait_for_pod(name) for name in ("scale-target", "scale-few"))
