@@ -91,7 +91,8 @@ export async function start(options: { http?: number; wan?: number; grpcTls?: nu
 export async function demo(): Promise<Agent & { front: string }> {
   const { child, output } = run(['demo']);
   const said = async (pattern: RegExp) => pattern.exec(output())?.[1];
-  await until('the demo', () => said(/(Ctrl-C)/), 50_000);
+  await until('the demo', async () => child.exitCode !== null || said(/(Ctrl-C)/), 50_000);
+  expect(child.exitCode, output()).toBeNull();
   const http = await until('its address', () => said(/agent +HTTP (\S+)/));
   const front = await until('its application', () => said(/hashicorpjapan-app +application (\S+)/));
   return { ...agent(http, child, output), front: `http://${front}/` };

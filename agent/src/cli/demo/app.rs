@@ -32,6 +32,8 @@ use tokio::{
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Grace period at shutdown in which a newly accepted connection can still send its first request.
 const REQUEST_DELAY: Duration = Duration::from_millis(100);
+/// Maximum time for a change to reach the sidecars.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const DEFAULT_PORT: u16 = 8080;
 /// Maximum size of an upstream response.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
@@ -201,4 +203,24 @@ async fn fetch_without_timeout(uri: &Uri) -> anyhow::Result<(StatusCode, String)
         result = exchange => result,
         never = driven => never,
     }
+}
+
+/// Repeats a request until `required` consecutive responses are as expected.
+pub(super) async fn wait_for_responses(
+    url: &Uri,
+    required: usize,
+    is_expected: impl Fn(StatusCode, &str) -> bool,
+) -> anyhow::Result<()> {
+    let repeated = async {
+        let mut consecutive = 0;
+        while consecutive < required {
+            if fetch(url).await.is_ok_and(|(status, body)| is_expected(status, &body)) {
+                consecutive += 1;
+            } else {
+                consecutive = 0;
+                sleep(Duration::from_millis(10)).await;
+            }
+        }
+    };
+    timeout(CHANGE_TIMEOUT, repeated).await.with_context(|| format!("waited {CHANGE_TIMEOUT:?}"))
 }

@@ -5,7 +5,8 @@ use http::{StatusCode, Uri};
 use serde_json::json;
 
 use super::{
-    http_steps::{show_request, wait_for_responses},
+    app::wait_for_responses,
+    http_steps::show_request,
     print::{line, print_verified_step, step},
     stage::DemoMesh,
 };

@@ -1,14 +1,11 @@
 //! The steps of the demo that use HTTP features: a canary and an L7 intention.
 
-use std::time::Duration;
-
 use anyhow::{Context, ensure};
 use http::{StatusCode, Uri};
 use serde_json::json;
-use tokio::time::{sleep, timeout};
 
 use super::{
-    app::fetch,
+    app::{fetch, wait_for_responses},
     print::{command, line, print_verified_step, step},
     stage::{CANARY, DemoMesh, STABLE_VERSION},
 };
@@ -19,8 +16,6 @@ const CANARY_PERCENT: usize = 20;
 /// Splits are random. With this many requests, a correct split fails the check in fewer than one of
 /// a billion runs.
 const SAMPLE_REQUESTS: usize = 100;
-/// Maximum time for a config entry to take effect.
-const CONFIG_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each instance receives an intention separately, so one denial does not show that all have it.
 const CONSECUTIVE_DENIALS: usize = 30;
 
@@ -124,24 +119,4 @@ pub(super) async fn show_request(url: &Uri, expected: StatusCode) -> anyhow::Res
     line(&format!("{status}: {}", body.trim_end()));
     ensure!(status == expected, "{url} returned {status}, not {expected}");
     Ok(())
-}
-
-/// Repeats a request until `required` consecutive responses are as expected.
-pub(super) async fn wait_for_responses(
-    url: &Uri,
-    required: usize,
-    is_expected: impl Fn(StatusCode, &str) -> bool,
-) -> anyhow::Result<()> {
-    let repeated = async {
-        let mut consecutive = 0;
-        while consecutive < required {
-            if fetch(url).await.is_ok_and(|(status, body)| is_expected(status, &body)) {
-                consecutive += 1;
-            } else {
-                consecutive = 0;
-                sleep(Duration::from_millis(10)).await;
-            }
-        }
-    };
-    timeout(CONFIG_TIMEOUT, repeated).await.with_context(|| format!("waited {CONFIG_TIMEOUT:?}"))
 }

@@ -22,7 +22,7 @@ use lictor_sidecar::{
 use serde_json::json;
 use tokio::{net::TcpListener, time::timeout};
 
-use super::app::{self, App};
+use super::app::{self, App, wait_for_responses};
 
 /// Timeout of each startup step. Even a slow machine needs only a fraction of it.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -240,7 +240,8 @@ impl DemoMesh {
         Ok(handle)
     }
 
-    /// Waits until every application and every sidecar passes its checks in the catalog.
+    /// Waits until every application and every sidecar passes its checks in the catalog, and every
+    /// upstream responds. A sidecar learns the health of its upstreams a moment after the catalog.
     pub(super) async fn wait_until_healthy(&self) -> anyhow::Result<()> {
         let client = self.client()?;
         let is_healthy = async |path: &str, instances: usize| {
@@ -259,7 +260,13 @@ impl DemoMesh {
                 }
             }
         };
-        timeout(START_TIMEOUT, healthy).await.context("not every service passed its checks")
+        timeout(START_TIMEOUT, healthy).await.context("not every service passed its checks")?;
+        for upstream in self.workloads.iter().flat_map(|workload| &workload.local_ports) {
+            let url = format!("http://{upstream}/healthz").parse()?;
+            let waited = wait_for_responses(&url, 1, |status, _| status.is_success()).await;
+            waited.with_context(|| format!("the upstream at {upstream} does not respond"))?;
+        }
+        Ok(())
     }
 
     /// Stops the applications and sidecars, then the agent.
