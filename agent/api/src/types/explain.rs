@@ -134,6 +134,10 @@ pub struct ExplainedTarget {
     /// The number of healthy instances that proxies can reach. `None` if the caller may not read
     /// the service, its gateways and all nodes.
     pub healthy: Option<usize>,
+    /// The other names of the pods that the Kubernetes Service `service` selects. Their traffic rows
+    /// have these names. Empty if the caller may not read the service.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pod_services: Vec<String>,
     /// Why a gateway or a link is missing, or why the servers have no current endpoints from
     /// `datacenter`. If set, `healthy` is 0 or counts the last known endpoints, which get traffic
     /// only if no other target is healthy.

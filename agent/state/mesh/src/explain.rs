@@ -49,7 +49,9 @@ use self::{
     gateway_stage::{ClientRequest, explain_gateway},
     header_changes::change_headers,
     hops::{GatewayPath, PathFinder},
-    service_backends::{count_identity_only_pods, explain_outside_backend},
+    service_backends::{
+        count_identity_only_pods, count_unregistered_service, explain_outside_backend,
+    },
 };
 pub(crate) use self::{
     attached::{describe_match, resolve_targets},
@@ -383,6 +385,9 @@ impl<'a> RouteExplainer<'a> {
                 // An export ignores failover.
                 targets.truncate(1);
             }
+            if matches!(self.query.resolution, Resolution::Chain) {
+                count_unregistered_service(self.state, &mut targets, self.query.destination);
+            }
             let mut explained = self.explain_split(targets, request.transpose()?.as_ref());
             explained.percent = (f64::from(split.weight) / total * 1e4).round() / 100.0;
             self.targets_left = self.targets_left.saturating_sub(explained.targets.len().max(1));
@@ -529,7 +534,12 @@ impl<'a> RouteExplainer<'a> {
         };
         let PathProblem { problem, fix, cause, .. } = problem.unwrap_or_default();
         let used_mode = Some(mode).filter(|mode| *mode != MeshGatewayMode::None);
+        let pod_services = match is_readable && datacenter.is_empty() {
+            true => selection::pod_services(self.state, &service),
+            false => Vec::new(),
+        };
         ExplainedTarget {
+            pod_services,
             service,
             subset,
             datacenter,

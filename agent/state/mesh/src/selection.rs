@@ -2,7 +2,7 @@
 //!
 //! See docs/development/internals/selection.md.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use lictor_api::{
     contract::META_POD_UID,
@@ -50,21 +50,29 @@ pub(crate) fn names_behind(state: &State, service: &str) -> Option<Vec<String>> 
     if let Some(proxy) = typical_pod(state, service) {
         return governing_names(proxy, proxy.proxy.local_service_port);
     }
-    let mut slices = routes_named(state, service).flat_map(|route| &route.slices);
-    slices.find_map(|slice| {
-        let mut proxies = slice.endpoints.iter().flat_map(|endpoint| &endpoint.proxies);
-        let selected = proxies.find(|proxy| {
-            proxy.selected_by.iter().any(|name| name.eq_ignore_ascii_case(service))
-        })?;
+    routes_named(state, service).find_map(|route| {
+        let mut proxies = route.endpoints().flat_map(|endpoint| &endpoint.proxies);
+        let selected = proxies.find(|proxy| proxy.selected_by.contains(&route.own_service))?;
         let mut pods = state.catalog.connect_instances(&selected.service);
         let pod = pods.find(|pod| pod.service.address.parse() == Ok(selected.address))?;
-        governing_names(pod.service, slice.ports.first()?.port)
+        let settings = PodSettings::of_selected(pod.service)?;
+        governing_names(pod.service, *settings.selected_by.get(&route.own_service)?.first()?)
     })
+}
+
+/// Returns the names of the pods that the Service `service` selects, except its own.
+pub(crate) fn pod_services(state: &State, service: &str) -> Vec<String> {
+    let names = routes_named(state, service).flat_map(ServiceRoute::mesh_services);
+    let others = BTreeSet::from_iter(names.filter(|name| !name.eq_ignore_ascii_case(service)));
+    others.into_iter().collect()
 }
 
 /// Returns the routes of the Services named `service` whose pods have other names. Such a Service
 /// has no registrations unless it leads to their default port.
-fn routes_named<'a>(state: &'a State, service: &'a str) -> impl Iterator<Item = &'a ServiceRoute> {
+pub(crate) fn routes_named<'a>(
+    state: &'a State,
+    service: &'a str,
+) -> impl Iterator<Item = &'a ServiceRoute> {
     let keys = state.service_routes.leading_to(&service_key(service));
     let routes = keys.filter_map(|key| state.service_routes.get(key)).map(|stored| &stored.route);
     routes.filter(move |route| route.own_service.eq_ignore_ascii_case(service))

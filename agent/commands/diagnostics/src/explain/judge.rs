@@ -122,6 +122,9 @@ fn path_findings(facts: &ExplainFacts) -> Vec<Finding> {
     if let Some(finding) = routing::unexplained_upstream_finding(facts) {
         return vec![finding];
     }
+    if let Some(findings) = service_backend::unregistered_service_findings(facts) {
+        return findings;
+    }
     let mut findings = Vec::new();
     let share = DestinationShare::from_facts(facts);
     let destination = catalog::destination_service_finding(facts);

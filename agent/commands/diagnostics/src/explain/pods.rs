@@ -113,7 +113,7 @@ fn pod_count_phrase(
     (count > 0).then(|| format!("{count} of {all} pods of {} have", service.name))
 }
 
-fn proxy_redirects_outbound_traffic(row: &CheckServiceNode) -> bool {
+pub(super) fn proxy_redirects_outbound_traffic(row: &CheckServiceNode) -> bool {
     row.service.proxy.mode == "transparent"
 }
 

@@ -116,7 +116,8 @@ fn is_target_down(facts: &ExplainFacts, row: &TrafficRow) -> bool {
 fn serving_split<'a>(facts: &'a ExplainFacts, row: &TrafficRow) -> Option<&'a ExplainedSplit> {
     let explanation = facts.explanation().filter(|_| is_dialed(facts, row))?;
     let is_target = |target: &ExplainedTarget| {
-        target.service.eq_ignore_ascii_case(&row.destination)
+        let mut names = target.pod_services.iter().chain([&target.service]);
+        names.any(|name| name.eq_ignore_ascii_case(&row.destination))
             && target.location().eq_ignore_ascii_case(&row.destination_datacenter)
             && (row.subset.is_empty() || target.subset == row.subset)
     };

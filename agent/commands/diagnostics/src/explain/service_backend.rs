@@ -1,12 +1,14 @@
-//! The steps of `lictor explain` for a gateway's backend whose endpoints Kubernetes selects.
+//! The steps of `lictor explain` for a destination whose endpoints Kubernetes selects.
 
 use lictor_api::types::{
     gateway::parse_service_host, gateway_api::ObjectName, kubernetes::is_identity_only,
 };
 
 use super::{
+    authorization::authorization_findings,
     facts::ExplainFacts,
-    routing::{all_splits, timeout_finding},
+    pods::{pod_proxies, proxy_redirects_outbound_traffic},
+    routing::{all_splits, route_findings, timeout_finding},
 };
 use crate::diagnosis::{FetchError, Finding, Verdict, gateway::describe_command};
 
@@ -37,6 +39,34 @@ pub(super) fn identity_only_finding(facts: &ExplainFacts) -> Option<Finding> {
         !proxies.is_empty() && proxies.iter().all(|row| is_identity_only(&row.service));
     (has_no_instance && facts.kubernetes_gateway().is_some() && has_route(facts))
         .then(|| endpoint_finding(facts, None))
+}
+
+/// Replaces the steps about registrations for a Kubernetes Service that has none. Such a Service is
+/// headless, or does not lead to the default port of its pods.
+pub(super) fn unregistered_service_findings(facts: &ExplainFacts) -> Option<Vec<Finding>> {
+    let (source, name) = (&facts.source.name, &facts.destination.name);
+    let mut targets = all_splits(facts.explanation()?).flat_map(|split| &split.targets);
+    let pods = &targets.find(|target| facts.is_destination(&target.service))?.pod_services;
+    let first =
+        pods.first().filter(|_| facts.destination.endpoints.as_ref().is_ok_and(Vec::is_empty))?;
+    let text = format!("{name} is a Kubernetes Service for the pods of {}", pods.join(", "));
+    let mut findings = vec![Finding::ok("destination", text)];
+    let is_transparent = pod_proxies(&facts.source).any(proxy_redirects_outbound_traffic);
+    if !is_transparent && facts.kubernetes_gateway().is_none() {
+        let text = format!(
+            "only transparent pods reach {name}, because it is headless or does not lead to the \
+             default port of its pods"
+        );
+        let mend = format!(
+            "give {source} a transparent proxy, or use an upstream for {}",
+            facts.upstream_name(first)
+        );
+        findings.push(Finding::new(Verdict::Broken, "upstream", text, mend));
+    }
+    findings.extend(route_findings(facts));
+    findings.push(endpoint_finding(facts, None));
+    findings.extend(authorization_findings(facts));
+    Some(findings)
 }
 
 fn has_route(facts: &ExplainFacts) -> bool {

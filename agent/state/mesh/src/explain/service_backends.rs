@@ -1,4 +1,5 @@
-//! Describes the Kubernetes Services and route objects behind a Kubernetes gateway.
+//! Describes the destinations whose endpoints Kubernetes selects, and the route objects of a
+//! Kubernetes gateway.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,11 @@ use lictor_api::types::{
 };
 use lictor_core::state::State;
 
-use crate::gateway::{GatewayRoutes, pod_gateway};
+use crate::{
+    gateway::{GatewayRoutes, pod_gateway},
+    selection::routes_named,
+    targets::ResolvedTarget,
+};
 
 /// Returns whether `row` counts the calls of a Kubernetes gateway to a Service outside the mesh.
 pub fn is_call_outside_mesh(state: &State, row: &TrafficRow) -> bool {
@@ -104,6 +109,24 @@ pub(super) fn count_identity_only_pods(
         if is_backend && target.is_local() {
             target.healthy = target.healthy.and(Some(ready_endpoints));
         }
+    }
+}
+
+/// Counts the ready pods of the Service `dialed`, if it has no registrations. A chain that starts at
+/// another name does not reach these pods.
+pub(super) fn count_unregistered_service(
+    state: &State,
+    targets: &mut [ResolvedTarget],
+    dialed: &str,
+) {
+    let is_dialed = |target: &&mut ResolvedTarget| {
+        target.service.eq_ignore_ascii_case(dialed)
+            && [&target.subset, &target.datacenter, &target.peer].iter().all(|part| part.is_empty())
+    };
+    if let Some(target) = targets.iter_mut().find(is_dialed)
+        && state.catalog.connect_instances(dialed).next().is_none()
+    {
+        target.healthy += routes_named(state, dialed).map(count_ready).sum::<usize>();
     }
 }
 

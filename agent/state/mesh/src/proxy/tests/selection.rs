@@ -24,7 +24,11 @@ use super::{
     },
     *,
 };
-use crate::{intention, validation::check_change};
+use crate::{
+    explain::{Resolution, RouteQuery, explain_routes},
+    intention,
+    validation::check_change,
+};
 
 const DEFAULT_DENY: CompileOptions<'_> = CompileOptions { default_allow: false, ..TEST_OPTIONS };
 
@@ -183,7 +187,7 @@ proptest! {
 }
 
 #[test]
-fn check_follows_a_service_without_registrations_to_its_port() {
+fn check_and_explain_follow_a_service_without_registrations_to_its_port() {
     let mut state = shop_state();
     let pod = green_pod(&[("api", 9090), ("admin", 9090)], &[]);
     register(&mut state, "n1", pod, CheckStatus::Passing);
@@ -194,6 +198,22 @@ fn check_follows_a_service_without_registrations_to_its_port() {
     assert_eq!(intention::deciding_name(&state, "web", "api"), "green");
     apply(&mut state, intention_command("web", "admin", Deny));
     assert_eq!(intention::deciding_name(&state, "web", "api"), "admin");
+
+    let query = RouteQuery {
+        source: "web",
+        destination: "api",
+        request: None,
+        has_host: false,
+        resolution: Resolution::Chain,
+        datacenter: "dc1",
+        remote: None,
+        default_policies: intention::DefaultPolicies::ALLOW,
+        viewer: None,
+    };
+    let split = explain_routes(&state, query).unwrap().routes.remove(0).splits.remove(0);
+    assert_eq!(split.targets[0].pod_services, ["green"]);
+    assert_eq!(split.targets[0].healthy, Some(1));
+    assert!(!split.decision.unwrap().allowed);
 }
 
 #[test]

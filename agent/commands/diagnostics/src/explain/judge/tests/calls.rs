@@ -118,6 +118,15 @@ fn failures_that_the_configuration_has_fixed_count_only_if_they_continue() {
 }
 
 #[test]
+fn failures_at_pods_with_another_name_belong_to_their_service() {
+    let rows = [with(row("web", "dial_failed", 100), "Destination", json!("green"))];
+    for (pods, expected) in [("green", Verdict::Broken), ("blue", Verdict::Warning)] {
+        let targets = json!([{"Service": "db", "Healthy": 1, "PodServices": [pods]}]);
+        assert_eq!(verdict(allowed_split(100, &targets), &rows, false), expected, "{pods}");
+    }
+}
+
+#[test]
 fn rejections_by_attached_routes_are_compared_with_the_current_rules() {
     let rule = |conditions, split| json!({"Name": "db.shop/1", "Conditions": conditions, "Splits": [split]});
     let (all, some) = (rule("", healthy_split()), rule("method is PUT", healthy_split()));

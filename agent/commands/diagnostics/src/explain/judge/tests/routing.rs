@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{assert_fault_is_reported, explain_summary, from_json, healthy_facts};
+use super::{assert_fault_is_reported, explain_summary, from_json, healthy_facts, pod_proxy};
 use crate::{
     diagnosis::Verdict,
     explain::{facts::ExplainFacts, judge::evaluate_facts},
@@ -27,6 +27,24 @@ fn redirected_name_needs_no_registration() {
     let has_text = |text: &str| findings.iter().any(|finding| finding.text == text);
     assert!(has_text("100 % to pg (2 healthy instances)"), "{findings:?}");
     assert!(has_text("no intention matches, and the default allows calls to pg"), "{findings:?}");
+}
+
+#[test]
+fn service_without_registrations_is_reached_only_by_transparent_pods() {
+    for (mode, ready, expected) in [
+        ("transparent", 2, "web reaches db"),
+        ("transparent", 0, "web does not reach db: "),
+        ("direct", 2, "web does not reach db: only transparent pods reach db"),
+    ] {
+        let mut facts = healthy_facts();
+        (facts.destination.instances, facts.destination.endpoints) =
+            (Ok(Vec::new()), Ok(Vec::new()));
+        facts.source.endpoints = Ok(vec![pod_proxy(mode, "web")]);
+        let target = json!({"Service": "db", "Healthy": ready, "PodServices": ["green"]});
+        route_to(&mut facts, &json!([allowed_split(100, &json!([target]))]));
+        let summary = explain_summary(&facts);
+        assert!(summary.starts_with(expected), "{summary}");
+    }
 }
 
 #[test]
