@@ -13,6 +13,7 @@ use lictor_api::{
     go::parse_bool,
     names::fold,
     pod_rules::{NetworkPort, PodRules, RULES_ANNOTATION},
+    types::kubernetes::PortsByService,
 };
 use lictor_operator_base::{
     annotations,
@@ -38,8 +39,8 @@ const OPEN_PORTS_FLAG: &str = "--open-inbound-port=";
 pub struct PodExposure {
     /// The pod's lowercase service names.
     pub identities: Vec<String>,
-    /// The mesh names of the other Services whose intentions govern the pod.
-    pub selected_by: Vec<String>,
+    /// For each port that a Service with another name selects, the names whose intentions govern it.
+    pub shared_ports: BTreeSet<BTreeSet<String>>,
     pub is_transparent: bool,
     /// The application ports that bypass the sidecar of a transparent pod.
     pub excluded_ports: Vec<u16>,
@@ -90,10 +91,19 @@ impl PodExposure {
         };
         Self {
             identities: identities.iter().map(|name| fold(name).into_owned()).collect(),
-            selected_by: Vec::new(),
+            shared_ports: BTreeSet::new(),
             is_transparent,
             excluded_ports: excluded.into_iter().collect(),
             services: selecting.iter().map(summarize).collect(),
+        }
+    }
+
+    /// Records the Services that select ports of the pod's proxy for `identity`.
+    pub fn add_selecting_services(&mut self, identity: &str, selected_by: &PortsByService) {
+        for port in selected_by.values().flatten() {
+            let selecting = selected_by.iter().filter(|(_, ports)| ports.contains(port));
+            let names = selecting.map(|(name, _)| name.clone());
+            self.shared_ports.insert(names.chain([fold(identity).into_owned()]).collect());
         }
     }
 }

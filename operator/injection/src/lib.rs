@@ -12,6 +12,7 @@ pub mod intentions;
 pub mod limits;
 pub mod mutate;
 pub mod namespace;
+pub mod overruled;
 pub mod probes;
 pub mod prometheus;
 mod quantity;

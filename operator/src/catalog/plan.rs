@@ -19,7 +19,7 @@ use lictor_api::{
     types::{
         catalog::{Node, NodeService, ServiceKind},
         health::{CheckStatus, HealthCheck, HealthCheckDefinition},
-        kubernetes::{EndpointProxy, PodSettings, is_identity_only},
+        kubernetes::{EndpointProxy, PodSettings, PortsByService, is_identity_only},
         rebuild::{self, HEARTBEAT_CHECK, INSTALLING_NOTE, REBUILDING_NOTE},
         txn::{CheckTxnOp, NodeTxnOp, ServiceTxnOp, TxnOp},
     },
@@ -77,6 +77,7 @@ pub struct ProxySummary {
     /// Whether the pod runs several services and some of its ports belong to another service's
     /// proxy.
     pub has_foreign_ports: bool,
+    pub selected_by: PortsByService,
 }
 
 /// The desired catalog state of a pod.
@@ -158,13 +159,14 @@ impl ProxySummary {
             endpoint: EndpointProxy {
                 service: entry.proxy.destination_service_name.clone(),
                 former_service: String::new(),
-                selected_by: settings.selected_by.into_keys().collect(),
+                selected_by: settings.selected_by.keys().cloned().collect(),
                 address: entry.address.parse().ok()?,
                 port: entry.port,
                 default_port: entry.proxy.local_service_port,
             },
             second_address: settings.second_address,
             has_foreign_ports: !settings.foreign_ports.is_empty(),
+            selected_by: settings.selected_by,
         })
     }
 }

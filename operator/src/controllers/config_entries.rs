@@ -35,7 +35,7 @@ use kube::{
 };
 use lictor_api::types::config_entry::SERVICE_INTENTIONS;
 use lictor_crds::{KINDS, schema::Condition};
-use lictor_injection::intentions::IntentionTable;
+use lictor_injection::{intentions::IntentionTable, overruled::WrittenIntentions};
 use lictor_operator_base::{
     claims::Owners, contract::FORMER_FINALIZER, protocols::ServiceProtocols,
 };
@@ -220,7 +220,9 @@ impl<S: Servers> Controller<S> {
         let intentions = objects.filter(|object| object.kind.entry == SERVICE_INTENTIONS);
         rules.intentions = intentions
             .map(|object| object.resolve(owners))
-            .map(|object| (object.reference(), entry::name(&object)))
+            .map(|object| {
+                (object.reference(), WrittenIntentions::new(entry::name(&object), object.spec()))
+            })
             .collect();
         rules.owners.clone_from(owners);
         rules.reported = exposure::unenforced_intentions(&self.context, &rules);

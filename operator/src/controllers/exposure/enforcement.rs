@@ -5,7 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_api::{list::join_first, names::ANY, namespace::patterns_matching};
-use lictor_injection::exposure::{EXCLUDE_INBOUND_PORTS, PodExposures};
+use lictor_injection::{
+    exposure::{EXCLUDE_INBOUND_PORTS, PodExposures},
+    overruled::SharedPorts,
+};
 use lictor_operator_base::{
     claims::{self, Naming},
     config::Config,
@@ -59,7 +62,7 @@ pub(super) fn find_unenforced(
     let mut identities = BTreeMap::<&str, IdentityExposure<'_>>::new();
     let mut services = BTreeMap::<(&str, &str), BTreeSet<&str>>::new();
     for (namespace, pod) in pods.pods() {
-        for name in pod.identities.iter().chain(&pod.selected_by) {
+        for name in pod.identities.iter().chain(pod.shared_ports.iter().flatten()) {
             let identity = identities.entry(name.as_str()).or_default();
             identity.namespace = namespace;
             identity.has_direct_pods |= !pod.is_transparent;
@@ -98,13 +101,17 @@ pub(super) fn find_unenforced(
             );
         }
     }
-    let notices = rules.intentions.iter().filter_map(|(about, name)| {
+    let shared = SharedPorts::new(pods, rules.intentions.iter().map(|(_, written)| written));
+    let notices = rules.intentions.iter().filter_map(|(about, written)| {
         let namespace = about.namespace.as_deref().unwrap_or_default();
         let bypass = bypasses
             .0
-            .get(name)
+            .get(&written.destination)
             .filter(|bypass| bypass.namespace == namespace || config.is_admin_namespace(namespace));
-        let Bypass { reason, note, .. } = bypass?.clone();
+        let (reason, note) = match bypass {
+            Some(bypass) => (bypass.reason, bypass.note.clone()),
+            None => ("Conflict", shared.find_overruled(written)?),
+        };
         Some(Notice { about: about.clone(), reason, note })
     });
     notices.collect()

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use lictor_api::{names::fold, types::config_entry::ConfigEntry};
+use lictor_injection::overruled::WrittenIntentions;
 use lictor_operator_base::claims::Owners;
 
 use crate::catalog::registration::Notice;
 
 #[derive(Debug, Default, PartialEq)]
 pub(in crate::controllers) struct MeshSecurityRules {
-    /// The ServiceIntentions objects, each with its lowercase destination.
-    pub(in crate::controllers) intentions: Vec<(ObjectReference, String)>,
+    /// The ServiceIntentions objects, each with its rules.
+    pub(in crate::controllers) intentions: Vec<(ObjectReference, WrittenIntentions)>,
     pub(in crate::controllers) owners: Owners,
     /// The unenforced intentions, as their statuses report them.
     pub(in crate::controllers) reported: Vec<Notice>,

@@ -5,6 +5,7 @@ use lictor_api::{
     pod_rules::{PodRules, RULES_ANNOTATION},
     types::config_entry::ConfigEntry,
 };
+use lictor_injection::overruled::WrittenIntentions;
 use lictor_operator_base::{config::Config, contract::REDIRECT};
 use serde_json::{Value, json};
 
@@ -23,7 +24,7 @@ impl Cluster {
     fn with_intentions(namespace: &str, destination: &str) -> Self {
         let about = ObjectReference { namespace: Some(namespace.to_owned()), ..<_>::default() };
         let mut rules = MeshSecurityRules::default();
-        rules.intentions.push((about, destination.to_owned()));
+        rules.intentions.push((about, written(destination, &[])));
         Self {
             pods: PodExposures::default(),
             rules,
@@ -72,6 +73,12 @@ impl Cluster {
         let text = self.warnings();
         assert!(text.starts_with(reason) && text.contains(part) && !text.contains('\n'), "{text}");
     }
+}
+
+fn written(destination: &str, sources: &[(&str, &str)]) -> WrittenIntentions {
+    let sources = sources.iter().map(|(name, action)| json!({"name": name, "action": action}));
+    let spec = json!({"sources": Vec::from_iter(sources)});
+    WrittenIntentions::new(destination.to_owned(), &spec)
 }
 
 fn direct_pod() -> Value {
@@ -153,8 +160,8 @@ fn only_admin_namespaces_learn_about_pods_of_other_namespaces() {
 fn open_ports_are_reported_for_the_services_that_select_the_pod() {
     let mut cluster = Cluster::with_intentions("shop", "db-rw");
     let pod: Pod = serde_json::from_value(direct_pod()).unwrap();
-    let selected_by = vec!["db-rw".to_owned()];
-    let exposure = PodExposure { selected_by, ..PodExposure::of(&pod, &["db"], &[]) };
+    let mut exposure = PodExposure::of(&pod, &["db"], &[]);
+    exposure.add_selecting_services("db", &[("db-rw".to_owned(), [5432].into())].into());
     cluster.pods.set(&("shop".to_owned(), "db-0".to_owned()), Some(exposure));
     cluster.assert_only_warning("PortsOpen", "any pod can connect to db-rw");
 }
@@ -216,4 +223,30 @@ fn scraped_service_is_reported_only_while_its_metrics_port_requires_mtls() {
     cluster.allow_permissive_mode();
     cluster.set_mode("service-defaults", "db", "permissive");
     assert_eq!(cluster.warnings(), "");
+}
+
+#[test]
+fn allow_is_reported_if_another_name_of_its_port_denies_the_source() {
+    for (other, sources, is_overruled) in [
+        ("db-ro", &[("web", "deny")][..], true),
+        ("db", &[("*", "deny")], true),
+        ("db-ro", &[("*", "deny"), ("web", "allow")], false),
+        ("db-ro", &[("batch", "deny")], false),
+        ("db-admin", &[("web", "deny")], false),
+    ] {
+        let mut cluster = Cluster::with_intentions("shop", "unrelated");
+        let pod: Pod = serde_json::from_value(transparent_pod("20000")).unwrap();
+        let mut exposure = PodExposure::of(&pod, &["DB"], &[]);
+        let ports = [("db-rw", 5432), ("db-ro", 5432), ("db-admin", 9000)];
+        let ports = ports.map(|(name, port)| (name.to_owned(), [port].into()));
+        exposure.add_selecting_services("DB", &ports.into());
+        cluster.pods.set(&("shop".to_owned(), "db-0".to_owned()), Some(exposure));
+        for rules in [written("db-rw", &[("web", "allow")]), written(other, sources)] {
+            cluster.rules.intentions.push((ObjectReference::default(), rules));
+        }
+        match is_overruled {
+            true => cluster.assert_only_warning("Conflict", &format!("of {other} deny web")),
+            false => assert_eq!(cluster.warnings(), "", "{other}: {sources:?}"),
+        }
+    }
 }

@@ -32,10 +32,10 @@ impl<S> Registrar<'_, S> {
             proxies.clone().map(|proxy| proxy.endpoint.service.as_str()).collect();
         let pod = view.get(key).filter(|_| !identities.is_empty())?;
         let selecting = view.selecting_services(key).into_iter().map(|service| &**service);
-        let selected_by = proxies.flat_map(|proxy| proxy.endpoint.selected_by.clone()).collect();
-        Some(PodExposure {
-            selected_by,
-            ..PodExposure::of(&pod, &identities, &Vec::from_iter(selecting))
-        })
+        let mut exposure = PodExposure::of(&pod, &identities, &Vec::from_iter(selecting));
+        for proxy in proxies {
+            exposure.add_selecting_services(&proxy.endpoint.service, &proxy.selected_by);
+        }
+        Some(exposure)
     }
 }
