@@ -24,6 +24,7 @@ mod compact;
 mod fixtures;
 mod holds;
 mod join;
+mod lingering;
 pub(crate) mod mesh_pod;
 mod sidecar_pods;
 mod view;

@@ -364,6 +364,8 @@ const PHASES_WITH_OWN_RELEASE: &[Phase] = &[&[sequence![
     adoption::refused_callers_have_names => "logs, top and suggest name the refused callers",
     adoption::release::any_account_keeps_the_intentions =>
         "blue-green switches between any ServiceAccounts fail no call, and admit no denied one",
+    adoption::release::headless_service_keeps_its_old_pods =>
+        "callers with a cached address keep the intentions of a switched headless Service",
     adoption::ports::app_protocol_adds_l7_intentions => "an appProtocol is enough for L7 intentions",
     adoption::ports::open_to_one_network => "a pod opens a port to one network",
     adoption::leaving_fails_no_call => "a namespace leaves the mesh under load without a failed call",

@@ -122,7 +122,9 @@ impl CompactSlice {
         }));
         let mut endpoints: Vec<_> =
             slice.endpoints.into_iter().filter_map(compact_endpoint).collect();
-        if ports.is_empty() || endpoints.is_empty() {
+        // A headless Service needs no ports.
+        let lacks_tcp = ports.is_empty() && slice.ports.is_some_and(|all| !all.is_empty());
+        if lacks_tcp || endpoints.is_empty() {
             return None;
         }
         endpoints.sort_by_key(|endpoint| (endpoint.address, endpoint.pod));

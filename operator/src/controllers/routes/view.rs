@@ -23,6 +23,7 @@ use super::{
     compact::{CompactService, CompactSlice},
     holds::{Holds, adds_unprepared_pod},
     join::ProxyLookup,
+    lingering::{has_lingering_pods, lingering_slice},
     mesh_pod::MeshPods,
     sidecar_pods::{PodReference, SidecarPods},
 };
@@ -56,6 +57,8 @@ pub(super) struct RouteInputs {
     /// The Services that lead to a ready pod without a sidecar, as of the last computed routes.
     pub(super) unprotected_services: BTreeSet<Key>,
     pub(super) holds: Holds,
+    /// The Services whose routes have pods that their EndpointSlices no longer list.
+    with_lingering_pods: BTreeSet<Key>,
     /// The Services whose routes must be recomputed.
     dirty: BTreeSet<Key>,
 }
@@ -86,6 +89,7 @@ impl RouteInputs {
             backend_revision: 0,
             unprotected_services: BTreeSet::new(),
             holds: Holds::default(),
+            with_lingering_pods: BTreeSet::new(),
             dirty: BTreeSet::new(),
         }
     }
@@ -178,9 +182,11 @@ impl RouteInputs {
 
     /// Returns the revision of the gateways' backends, unless the route of one of them is delayed.
     pub(super) fn complete_backend_revision(&self) -> Option<u64> {
-        let is_backend =
-            |key: &Key| self.gateway_backends.as_ref().is_some_and(|all| all.contains(key));
-        (!self.holds.services().any(is_backend)).then_some(self.backend_revision)
+        (!self.holds.services().any(|key| self.is_backend(key))).then_some(self.backend_revision)
+    }
+
+    fn is_backend(&self, key: &Key) -> bool {
+        self.gateway_backends.as_ref().is_some_and(|all| all.contains(key))
     }
 
     /// Replaces the mesh pods, and queues the Services whose routes the difference affects.
@@ -188,6 +194,7 @@ impl RouteInputs {
         let addresses = changed_addresses(&self.pods.take().unwrap_or_default(), &pods);
         if !addresses.is_empty() {
             self.mark_services_dirty_by_address(&addresses);
+            self.dirty.extend(self.with_lingering_pods.iter().cloned());
             self.set_mesh_services(group_services_by_namespace(&pods));
         }
         self.pods = Some(pods);
@@ -234,10 +241,17 @@ impl RouteInputs {
             let service = self.services.known.get(&key).and_then(Option::as_ref);
             let route =
                 service.and_then(|service| self.build_route(&key, service, stored.get(&name)));
-            let names_pods =
-                service.is_some_and(|service| !service.candidate_mesh_names.is_empty());
+            match route.as_ref().is_some_and(has_lingering_pods) {
+                true => self.with_lingering_pods.insert(key.clone()),
+                false => self.with_lingering_pods.remove(&key),
+            };
+            // The callers of a headless Service follow DNS, so a delay would only fail their calls.
+            let can_wait = service.is_some_and(|service| {
+                !service.candidate_mesh_names.is_empty()
+                    && (!service.settings.cluster_ips.is_empty() || self.is_backend(&key))
+            });
             let is_early = route.as_ref().zip(self.pods.as_ref()).is_some_and(|(route, pods)| {
-                names_pods && adds_unprepared_pod(route, stored.get(&name), pods)
+                can_wait && adds_unprepared_pod(route, stored.get(&name), pods)
             });
             let is_held = self.holds.delays(&key, is_early);
             let uid = service.and_then(|service| service.uid.clone());
@@ -266,7 +280,8 @@ impl RouteInputs {
         service: &CompactService,
         stored: Option<&ServiceRoute>,
     ) -> Option<ServiceRoute> {
-        let proxies = ProxyLookup::new(self.pods.as_ref()?, stored);
+        let pods = self.pods.as_ref()?;
+        let proxies = ProxyLookup::new(pods, stored);
         let is_backend =
             self.gateway_backends.as_ref().map_or(stored.is_some(), |all| all.contains(key));
         let is_headless = service.settings.cluster_ips.is_empty();
@@ -290,6 +305,9 @@ impl RouteInputs {
             .flat_map(|compact| split_oversized_slice(join(compact)))
             .map(Arc::new)
             .collect();
+        let previous = stored.filter(|_| is_headless);
+        let lingering = previous.and_then(|previous| lingering_slice(previous, &slices, pods));
+        slices.extend(lingering.into_iter().flat_map(split_oversized_slice).map(Arc::new));
         slices.sort_by(|a, b| a.name.cmp(&b.name));
         let mesh_service =
             find_mesh_service(service, &self.mesh_services).cloned().unwrap_or_default();

@@ -1,10 +1,10 @@
 //! Switches a Service between versions under load.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{NAMESPACE, call, load::Load, wait_for_text};
 use crate::{
-    kubectl::Cluster,
+    kubectl::{Cluster, eventually},
     workloads::{FOREVER, pod, single},
 };
 
@@ -34,11 +34,23 @@ pub(super) fn start_pods(cluster: &Cluster, pods: &[(&str, &str, &str, &str)]) {
 
 pub(super) fn select(cluster: &Cluster, version: &str, protocol: &str) {
     let port = json!({"port": 80, "targetPort": 8080, "appProtocol": protocol});
-    let spec = json!({"selector": {"release": version}, "ports": [port]});
-    let metadata = json!({"name": "suite-shop"});
+    apply_service(
+        cluster,
+        "suite-shop",
+        &json!({"selector": {"release": version}, "ports": [port]}),
+    );
+}
+
+fn apply_service(cluster: &Cluster, name: &str, spec: &Value) {
+    let metadata = json!({"name": name});
     let service =
         json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec});
     cluster.apply_to(NAMESPACE, &service.to_string()).expect("the Service applies");
+}
+
+fn intentions(destination: &str, sources: &[(&str, &str)]) -> Value {
+    let sources = sources.iter().map(|(name, action)| json!({"name": name, "action": action}));
+    json!({"destination": {"name": destination}, "sources": Vec::from_iter(sources)})
 }
 
 pub(super) fn pod_url(cluster: &Cluster, pod: &str) -> String {
@@ -60,10 +72,6 @@ pub(crate) fn any_account_keeps_the_intentions(cluster: &Cluster) {
             ("intruder", "batch", UPSTREAM, FOREVER),
         ],
     );
-    let intentions = |destination: &str, sources: &[(&str, &str)]| {
-        let sources = sources.iter().map(|(name, action)| json!({"name": name, "action": action}));
-        json!({"destination": {"name": destination}, "sources": Vec::from_iter(sources)})
-    };
     let (open, shop) = ([("batch", "allow")], [("suite-customer", "allow"), ("batch", "deny")]);
     let resources = [
         ("ServiceIntentions", "suite-shop", intentions("suite-shop", &shop)),
@@ -93,4 +101,45 @@ pub(crate) fn any_account_keeps_the_intentions(cluster: &Cluster) {
     assert!(!found.is_empty() && red.contains(&found), "{found}");
     let check = |source| cluster.lictor(&["intention", "check", source, "suite-runner"]);
     assert!(check("suite-customer").is_ok() && check("batch").is_err());
+}
+
+/// Uses the pods and intentions that [`any_account_keeps_the_intentions`] leaves.
+pub(crate) fn headless_service_keeps_its_old_pods(cluster: &Cluster) {
+    const URL: &str = "http://suite-peers:8080";
+    let select = |version: &str| {
+        let selector = json!({"release": version});
+        let spec = json!({"clusterIP": "None", "selector": selector, "ports": [{"port": 8080}]});
+        apply_service(cluster, "suite-peers", &spec);
+    };
+    start_pods(cluster, &[("amber", "default", "", SERVE)]);
+    let sources = [("suite-customer", "allow"), ("batch", "deny")];
+    let resource = ("ServiceIntentions", "suite-peers", intentions("suite-peers", &sources));
+    select("amber");
+    cluster.apply_resources(NAMESPACE, "Synced", &[resource]);
+    wait_for_text("ok", || call(cluster, "customer", URL));
+    let customer = format!("{NAMESPACE}/suite-customer");
+    wait_for_text("suite-peers has 1 ready endpoint", || {
+        cluster.lictor(&["explain", &customer, "suite-peers"])
+    });
+    wait_for_text("the intentions of suite-peers deny batch there", || {
+        Ok(kubectl(cluster, &["get", "serviceintentions", "suite-open", "-o=jsonpath={.status}"]))
+    });
+
+    // The address stands for a cached DNS answer.
+    let cached = pod_url(cluster, "amber");
+    let (allowed, denied) =
+        (Load::start(cluster, "customer", &cached), Load::start(cluster, "intruder", &cached));
+    select("red");
+    let red = pod_url(cluster, "red");
+    let name = format!("suite-peers.{NAMESPACE}.svc.cluster.local");
+    eventually("DNS has the new pod", 60, || {
+        let found = cluster.client(&format!("dig +short {name} A {name} AAAA"));
+        found.lines().any(|address| red.contains(address)).then_some(()).ok_or(found)
+    });
+    allowed.finish(true);
+    denied.finish(false);
+    kubectl(
+        cluster,
+        &["delete", "service/suite-peers", "serviceintentions/suite-peers", "pod/amber"],
+    );
 }

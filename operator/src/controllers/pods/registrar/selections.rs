@@ -7,12 +7,16 @@ use std::{sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
+use lictor_operator_base::claims::HEADLESS_CLUSTER_IP;
 use tokio::time::Instant;
 
 /// Time for a sidecar to get new rules, or a new certificate.
 pub(in crate::controllers::pods) const SETTLE_TIME: Duration = Duration::from_millis(300);
 /// Time for all callers to get a changed route. It exceeds the longest delay of a route.
 pub(in crate::controllers::pods) const LINGER_TIME: Duration = Duration::from_secs(5);
+/// Replaces [`LINGER_TIME`] for a headless Service. Its callers find the pods through cluster DNS,
+/// which caches their addresses for up to 30 seconds.
+pub(in crate::controllers::pods) const HEADLESS_LINGER_TIME: Duration = Duration::from_secs(35);
 /// Maximum number of former Services that a pod remembers.
 const MAX_FORMER: usize = 16;
 
@@ -77,8 +81,11 @@ impl Selections {
     /// Starts the time of the new phases, and returns when the first phase ends.
     pub(super) fn start_timers(&mut self, now: Instant) -> Option<Instant> {
         for selection in &mut self.all {
+            let address =
+                selection.service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref());
             let duration = match selection.phase {
                 Phase::Joining | Phase::Leaving => SETTLE_TIME,
+                Phase::Lingering if address == Some(HEADLESS_CLUSTER_IP) => HEADLESS_LINGER_TIME,
                 Phase::Lingering => LINGER_TIME,
                 Phase::Serving | Phase::Former => continue,
             };

@@ -4,7 +4,7 @@ use lictor_api::types::kubernetes::PodSettings;
 
 use super::{
     identity::{blue_pod, service},
-    registrar::selections::{LINGER_TIME, SETTLE_TIME},
+    registrar::selections::{HEADLESS_LINGER_TIME, LINGER_TIME, SETTLE_TIME},
     *,
 };
 
@@ -51,6 +51,25 @@ async fn pod_has_the_rules_before_the_calls_and_until_they_have_moved() {
         assert_eq!(describe(&leader, &servers), expected, "{color} after {pause:?}");
     }
     assert!(servers.state().ended.is_empty(), "the pod kept its name");
+}
+
+#[tokio::test(start_paused = true)]
+async fn pod_keeps_the_rules_of_a_headless_service_while_dns_caches_its_address() {
+    let servers = MemoryServers::default();
+    let mut leader = Leader::new(&servers);
+    for (color, pause, rules) in [
+        ("green", Duration::ZERO, "web"),
+        ("blue", Duration::ZERO, "web"),
+        ("blue", SETTLE_TIME, "web"),
+        ("blue", Duration::from_secs(30), "web"),
+        ("blue", HEADLESS_LINGER_TIME, ""),
+    ] {
+        sleep(pause).await;
+        let mut headless = service("shop", "web", color);
+        Arc::make_mut(&mut headless).spec.as_mut().unwrap().cluster_ip = Some("None".to_owned());
+        leader.reconcile(green_pod(), &[headless], all_namespaces()).await;
+        assert_eq!(describe(&leader, &servers)[0], rules, "{color} after {pause:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

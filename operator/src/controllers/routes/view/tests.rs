@@ -228,3 +228,44 @@ fn unregistered_pod_with_a_sidecar_is_no_plaintext_backend() {
     assert_eq!(states_after(Event::Apply(pod.clone())), [not_ready, ready, not_ready]);
     assert_eq!(states_after(Event::Delete(pod)), [ready; 3]);
 }
+
+/// Returns pods named `runner`, of which the `governed` ones have the rules of the Service `web`.
+fn runner_pods(governed: &[u16]) -> MeshPods {
+    let pod = |number| {
+        let mut pod = mesh_pod("runner", number);
+        pod.proxies[0].selected_by.extend(governed.contains(&number).then(|| "web".to_owned()));
+        pod.served = Some(Vec::new());
+        (address(number), Arc::new(pod))
+    };
+    [1, 2].map(pod).into()
+}
+
+fn headless_service() -> Service {
+    patched_service("web", &json!({"spec": {"clusterIP": "None", "clusterIPs": ["None"]}}))
+}
+
+#[test]
+fn headless_route_gets_new_pods_at_once_and_keeps_old_ones_while_they_have_the_rules() {
+    let slices = vec![slice("web-a", "web", [1])];
+    let mut fixture = Fixture::new(vec![headless_service()], slices, runner_pods(&[1, 2]));
+    let states = |fixture: &Fixture| {
+        let endpoints = fixture.route("web").unwrap().endpoints();
+        Vec::from_iter(endpoints.map(|endpoint| (endpoint.address, endpoint.state)))
+    };
+    let (old, new) = ((address(1), EndpointState::NotReady), (address(2), EndpointState::Ready));
+    for _ in 0..2 {
+        fixture.view.apply_slice_event(Event::Apply(slice("web-a", "web", [2])));
+        fixture.view.mark_all_dirty(std::iter::empty());
+        fixture.recompute();
+        assert_eq!(states(&fixture), [new, old]);
+    }
+    fixture.set_mesh_pods(runner_pods(&[2]));
+    assert_eq!(states(&fixture), [new]);
+}
+
+#[test]
+fn headless_service_needs_no_ports_for_a_route() {
+    let slices = vec![patched_slice("web-a", "web", &json!({"ports": null}))];
+    let fixture = Fixture::new(vec![headless_service()], slices, runner_pods(&[1]));
+    assert_eq!(fixture.endpoints("web"), [(EndpointState::Ready, vec!["runner"])]);
+}
