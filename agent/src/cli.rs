@@ -62,10 +62,11 @@ pub fn main(args: &[String]) -> ExitCode {
         return cni::main();
     }
     if let [name, rest @ ..] = args
-        && name == bound_child::NAME
+        && name == lictor_runtime::launch::LAUNCHER
     {
         return bound_child::main(rest);
     }
+    lictor_runtime::launch::enable_launcher();
     let args = match container::prepare_process(args) {
         Ok(args) => args,
         Err(error) => {

@@ -7,6 +7,7 @@
 mod access;
 mod bootstrap;
 mod chain;
+mod child_processes;
 mod command_line;
 mod config_write;
 mod connect;

@@ -72,7 +72,7 @@ impl Child {
         if own_group {
             command.process_group(0);
         }
-        Ok(Self { child: command.spawn()?, own_group })
+        Ok(Self { child: lictor_runtime::launch::spawn(|| command.spawn())?, own_group })
     }
 
     /// Waits for the child to exit and returns whether it succeeded.

@@ -73,7 +73,8 @@ fn run_with_timeout(
 ) -> anyhow::Result<Vec<u8>> {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.process_group(0).spawn().context("failed to start")?;
+    let mut child = lictor_runtime::launch::spawn(|| command.process_group(0).spawn())
+        .context("failed to start")?;
     let group = Pid::from_raw(child.id().cast_signed());
     let (sender, events) = mpsc::channel();
     if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {

@@ -2,8 +2,7 @@
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// Enough files for all connection limits. The agent asks for no more, because script checks
-/// inherit the limit, and some programs close every possible descriptor when they start.
+/// Enough files for all connection limits.
 const WANTED_FILES: u64 = 65_536;
 
 /// Raises the soft limit, which is often 1,024, as far as the hard limit allows. Returns the limit

@@ -16,6 +16,7 @@ pub mod driver_watchdog;
 #[doc(hidden)]
 pub mod failpoint;
 pub mod files;
+pub mod launch;
 pub mod log;
 pub mod log_throttle;
 pub mod memory;

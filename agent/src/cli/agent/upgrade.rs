@@ -183,7 +183,7 @@ impl Upgrade {
             }
         }
         signals::block_for_exec()?;
-        Err(command(binary).stdin(OwnedFd::from(receiver)).exec().into())
+        Err(lictor_runtime::launch::exec(command(binary).stdin(OwnedFd::from(receiver))).into())
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
     fs::File,
     io::{self, Write as _},
     net::{SocketAddr, TcpListener},
-    os::{fd::AsRawFd as _, unix::process::CommandExt as _},
+    os::fd::AsRawFd as _,
     process::Command,
     time::Duration,
 };
@@ -106,7 +106,7 @@ impl Envoy {
             Ok(file) => file,
             Err(error) => return anyhow!(error).context("writing the bootstrap to a memory file"),
         };
-        self.start_error(self.command(bootstrap, &file).exec())
+        self.start_error(lictor_runtime::launch::exec(&mut self.command(bootstrap, &file)))
     }
 
     fn command(&self, bootstrap: &str, file: &File) -> Command {

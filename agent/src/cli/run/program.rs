@@ -1,11 +1,9 @@
 //! The user's program, and the signals that are passed on to it.
 
 use std::{
-    env,
     future::pending,
     io,
     os::unix::process::ExitStatusExt as _,
-    path::{Path, PathBuf},
     process::{ExitCode, ExitStatus},
 };
 
@@ -49,7 +47,7 @@ impl Program {
         upstreams: &[Upstream],
     ) -> anyhow::Result<Option<Self>> {
         let name = words.first().map_or("", String::as_str);
-        if !exists(name) {
+        if !lictor_runtime::launch::exists(name) {
             output::print_error_line(format!("Error running {name:?}: no such program"));
             return Ok(None);
         }
@@ -74,14 +72,6 @@ impl Program {
         let pid = child.pid().ok_or(io::ErrorKind::NotFound)?;
         Ok(Running { child, pid, shares_terminal })
     }
-}
-
-fn exists(name: &str) -> bool {
-    if name.contains('/') {
-        return Path::new(name).exists();
-    }
-    let is_in = |dir: PathBuf| dir.join(name).is_file();
-    env::var_os("PATH").is_none_or(|path| env::split_paths(&path).any(is_in))
 }
 
 pub(super) struct Running {

@@ -141,7 +141,7 @@ impl Program {
         let (program, rest) = args.split_first().ok_or("no program to run")?;
         let failed = |error: io::Error| spawn_error_message(program, &error);
         let (reader, writer) = io::pipe().map_err(failed)?;
-        let mut command = Command::new(program);
+        let mut command = Command::from(lictor_runtime::launch::command(program));
         command.args(rest).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
         command.stdout(writer.try_clone().map_err(failed)?).stderr(writer);
         if let Some(ProgramInput { variables, .. }) = given {
@@ -150,7 +150,7 @@ impl Program {
         // Hide systemd's notification socket. A child such as `systemctl` would send notifications
         // to it, and systemd logs a warning for each.
         command.env_remove("NOTIFY_SOCKET");
-        let child = command.spawn().map_err(failed)?;
+        let child = lictor_runtime::launch::spawn(|| command.spawn()).map_err(failed)?;
         // Drop `command`, because it holds the write end of the output pipe. The reader sees EOF
         // only after all write ends are closed.
         drop(command);
