@@ -9,6 +9,7 @@ pub(crate) mod restore;
 pub(crate) mod saver;
 pub(crate) mod servers;
 pub(crate) mod snapshot;
+mod socket_balancer;
 pub(crate) mod state;
 mod token;
 pub(crate) mod upstream;

@@ -38,6 +38,7 @@ mod saved_state;
 mod scale;
 mod server_ca;
 mod settings;
+mod socket_balancer;
 mod startup_check;
 mod tutorials;
 mod upgrade;

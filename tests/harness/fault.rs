@@ -9,6 +9,7 @@ pub mod disk;
 pub mod flood;
 pub mod net;
 pub mod process;
+pub mod socket_balancer;
 pub mod wan;
 
 /// The result of verifying a fault: `Ok` if the fault took effect, and `Err` otherwise. Both

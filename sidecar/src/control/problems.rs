@@ -10,7 +10,7 @@ use lictor_api::{
 use lictor_runtime::clock::unix_now;
 use lictor_sidecar_net::tls::material::LeafSummary;
 
-use super::state::State;
+use super::{socket_balancer, state::State};
 
 /// A starting proxy has no certificate for a moment.
 const FIRST_CERTIFICATE_TIME: Duration = Duration::from_secs(10);
@@ -29,6 +29,9 @@ pub(crate) fn current(state: &State) -> Vec<ReportedProblem> {
     );
     problems.extend(state.traffic.waiting_calls());
     problems.extend(has_old_tls_caller(state).then(|| problem(Code::OldTlsCaller, "")));
+    let is_transparent = !state.listeners.borrow().redirected.is_empty();
+    let rewritten = socket_balancer::evidence().filter(|_| is_transparent);
+    problems.extend(rewritten.map(|evidence| problem(Code::AddressesRewritten, &evidence)));
     problems.extend(state.save_error.borrow().iter().map(|it| problem(Code::StateNotSaved, it)));
     let errors =
         [state.snapshot.borrow().rejection.clone(), state.upstreams_error.borrow().clone()];

@@ -222,8 +222,11 @@ async fn dial_tcp(uri: &Uri) -> io::Result<TcpStream> {
     let mut addresses =
         lookup_with_port(uri.host().unwrap_or_default(), port).await.map_err(io::Error::other)?;
     addresses.shuffle(&mut rand::rng());
-    let connected = connect_any(&addresses, TcpStream::connect).await;
-    let tcp = connected.ok_or(io::ErrorKind::AddrNotAvailable)??;
+    let connect =
+        |address| async move { io::Result::Ok((TcpStream::connect(address).await?, address)) };
+    let connected = connect_any(&addresses, connect).await;
+    let (tcp, dialed) = connected.ok_or(io::ErrorKind::AddrNotAvailable)??;
+    super::socket_balancer::observe(&tcp, dialed);
     tcp.set_nodelay(true)?;
     Ok(tcp)
 }

@@ -75,6 +75,8 @@ pub enum ProxyProblemCode {
     AccessPolicyUnusable,
     /// A gateway lacks the CAs or the client certificate for a backend that needs TLS.
     BackendTlsUnusable,
+    /// The network plugin replaces a Service's address before a transparent proxy sees it.
+    AddressesRewritten,
     /// Like `Disconnected`, while older servers cannot confirm their Envoys.
     Unconfirmed,
     /// A caller of an exported service has offered only TLS 1.2, as Consul's Envoys do by default.
@@ -153,6 +155,12 @@ impl ProxyProblem {
             Code::BackendTlsUnusable => {
                 (Warning, "cannot use TLS to a backend", "correct its CAs or client certificate")
             }
+            Code::AddressesRewritten => (
+                Warning,
+                "does not see Service addresses, so its calls skip their routes and balancing",
+                "set socketLB.hostNamespaceOnly: true for Cilium, or bpfConnectTimeLoadBalancing: \
+                 Disabled for Calico, and restart the pods",
+            ),
             Code::Unconfirmed => (
                 Warning,
                 "is not confirmed as connected",
@@ -203,6 +211,7 @@ impl From<Code> for ProxyProblemCode {
             Code::KeySetUnusable => Self::KeySetUnusable,
             Code::RevokedCaller => Self::RevokedCaller,
             Code::OldTlsCaller => Self::OldTlsCaller,
+            Code::AddressesRewritten => Self::AddressesRewritten,
             Code::AccessPolicyUnusable => Self::AccessPolicyUnusable,
             Code::BackendTlsUnusable => Self::BackendTlsUnusable,
             Code::GatewayOutdated => Self::GatewayOutdated,
