@@ -35,7 +35,7 @@ mod tls;
 pub use limit::{limit_memory, memory_limit};
 pub use lost_peer::LostPeerDetector;
 pub use origin_tls::{Carrier, OriginTlsStream};
-pub use public_tls::{PublicTlsConfig, PublicTlsStream, ServerNameMask};
+pub use public_tls::{PublicTlsConfig, PublicTlsStream, ServerNameMask, ServerNameReader};
 pub use stalls::{
     CONNECTION_BYTES, Group, MemoryPressure, OpenConnectionGuard, StalledConnectionGuard, Work,
     is_memory_tight, stalled_bytes,

@@ -23,7 +23,7 @@ use tokio::{
 };
 use tokio_rustls::{LazyConfigAcceptor, server};
 
-pub use self::server_name::ServerNameMask;
+pub use self::server_name::{ServerNameMask, ServerNameReader};
 use crate::tls::MAX_RECORD_BYTES;
 
 /// Maximum number of bytes that a client may send without completing any application data. This

@@ -201,6 +201,17 @@ async fn forwards_a_fragmented_hello_unchanged() {
 }
 
 #[tokio::test]
+async fn forwards_a_hello_that_only_the_backend_supports() {
+    let backends = vec![backend("db.test", "old-tls-db", &[start_echo_server().await])];
+    let gateway = Gateway::start("old-tls-gateway", backends, Limits::default()).await;
+    // TLS 1.1 with one cipher suite, and only the server name as an extension.
+    let (start, lists) = ([1, 0, 0, 59, 3, 2], [0, 0, 2, 0, 0x2f, 1, 0]);
+    let extension = [0, 16, 0, 0, 0, 12, 0, 10, 0, 0, 7];
+    let hello = records(&[&start[..], &[7; 32], &lists, &extension, b"DB.test"].concat(), 100);
+    assert_eq!(exchange(gateway.address, &hello).await.unwrap(), hello);
+}
+
+#[tokio::test]
 async fn stalled_hello_expires() {
     let limits = Limits { handshake_timeout: Duration::from_millis(50), ..Limits::default() };
     let gateway = Gateway::start("expiry-gateway", Vec::new(), limits).await;

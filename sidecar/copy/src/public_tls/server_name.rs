@@ -1,4 +1,4 @@
-//! Masks the characters of a TLS server name that a DNS name cannot have.
+//! Finds the server name in a TLS ClientHello, and masks the characters that a DNS name cannot have.
 //!
 //! Proxies that copy `Host` into the server name send a port. Other servers use their default
 //! certificate for such a name, but rustls rejects the ClientHello.
@@ -17,9 +17,7 @@ const MAX_NAME_BYTES: usize = 255;
 /// Edits the bytes from a TLS client, which may arrive in pieces of any size.
 #[derive(Default)]
 pub struct ServerNameMask {
-    header: [u8; HEADER_BYTES],
-    header_bytes: usize,
-    record_bytes_left: usize,
+    records: RecordScanner,
     scanner: HelloScanner,
     name: Vec<u8>,
     is_masked: bool,
@@ -38,7 +36,7 @@ impl ServerNameMask {
                     (self.scanner, self.is_second_hello) = (HelloScanner::default(), true);
                 }
             }
-            if !(self.advance_in_record(*byte) && self.scanner.advance(*byte)) {
+            if !(self.records.advance(*byte) && self.scanner.advance(*byte)) {
                 continue;
             }
             if !self.is_second_hello && self.name.len() < MAX_NAME_BYTES {
@@ -54,9 +52,63 @@ impl ServerNameMask {
     pub fn original_name(&self) -> Option<&[u8]> {
         self.is_masked.then_some(&self.name)
     }
+}
 
+/// Finds the server name in the first bytes of a TLS client. It checks no version and no other
+/// extension, because the server that ends the handshake decides about those.
+#[derive(Default)]
+pub struct ServerNameReader {
+    records: RecordScanner,
+    scanner: HelloScanner,
+    name: Vec<u8>,
+}
+
+impl ServerNameReader {
+    /// Takes the client's next bytes, and returns whether its ClientHello is complete.
+    ///
+    /// # Errors
+    /// The bytes are no ClientHello, or it announces more than `max_bytes`.
+    pub fn read(&mut self, bytes: &[u8], max_bytes: usize) -> Result<bool, &'static str> {
+        for &byte in bytes {
+            let is_in_message = self.records.advance(byte);
+            let is_other_message =
+                self.scanner.field == Field::MessageType && usize::from(byte) != CLIENT_HELLO;
+            if self.records.header[0] != HANDSHAKE_RECORD || is_in_message && is_other_message {
+                return Err("not a TLS ClientHello");
+            }
+            if is_in_message && self.scanner.advance(byte) {
+                self.name.push(byte);
+            }
+            match self.scanner.message_bytes_left {
+                Some(left) if left > max_bytes => return Err("the ClientHello is too large"),
+                Some(0) if matches!(self.scanner.field, Field::Name { .. }) => {
+                    return Err("the server name of the ClientHello is incomplete");
+                }
+                _ if self.name.len() > MAX_NAME_BYTES => return Err("the server name is too long"),
+                Some(0) => return Ok(true),
+                _ => {}
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the name as the client has sent it. It is empty if there is none.
+    pub fn name(&self) -> &[u8] {
+        &self.name
+    }
+}
+
+/// Follows the records of a connection.
+#[derive(Default)]
+struct RecordScanner {
+    header: [u8; HEADER_BYTES],
+    header_bytes: usize,
+    record_bytes_left: usize,
+}
+
+impl RecordScanner {
     /// Returns whether the byte belongs to a handshake message.
-    fn advance_in_record(&mut self, byte: u8) -> bool {
+    fn advance(&mut self, byte: u8) -> bool {
         if self.record_bytes_left > 0 {
             self.record_bytes_left -= 1;
             return self.header[0] == HANDSHAKE_RECORD;
@@ -130,7 +182,7 @@ impl Field {
     }
 }
 
-/// Follows one handshake message. rustls validates it.
+/// Follows one handshake message, without validating it.
 #[derive(Default)]
 struct HelloScanner {
     bytes_to_skip: usize,

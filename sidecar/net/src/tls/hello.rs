@@ -1,10 +1,9 @@
 //! Reads the server name from a TLS ClientHello, and leaves the bytes in the socket.
 
-use std::{io, time::Duration};
+use std::{io, net::IpAddr, time::Duration};
 
-use lictor_copy::ServerNameMask;
+use lictor_copy::ServerNameReader;
 use rustix::net::{RecvFlags, recv};
-use rustls::server::{Accepted, Acceptor};
 use tokio::{io::Interest, net::TcpStream, time::sleep};
 
 /// Maximum size of a ClientHello, including the headers of its records.
@@ -22,7 +21,7 @@ const PEEK_PAUSE: Duration = Duration::from_millis(20);
 /// `InvalidData` if the bytes are not a ClientHello of at most [`MAX_HELLO_BYTES`], and
 /// `UnexpectedEof` if the client closes the connection first.
 pub async fn peek_server_name(stream: &TcpStream) -> io::Result<Option<String>> {
-    let mut parser = Box::<HelloParser>::default();
+    let mut parser = HelloParser::default();
     let mut peeks = 0;
     loop {
         let is_closed = stream.ready(Interest::READABLE).await?.is_read_closed();
@@ -43,9 +42,8 @@ pub async fn peek_server_name(stream: &TcpStream) -> io::Result<Option<String>> 
 
 #[derive(Default)]
 struct HelloParser {
-    acceptor: Acceptor,
-    mask: ServerNameMask,
-    /// Number of the socket's bytes that `acceptor` has received.
+    reader: ServerNameReader,
+    /// Number of the socket's bytes that `reader` has received.
     parsed_bytes: usize,
 }
 
@@ -57,31 +55,23 @@ impl HelloParser {
         if length == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        match self.parse(&mut buffer[..length])? {
-            Some(accepted) => Ok(match self.mask.original_name() {
-                Some(name) => Some(name.escape_ascii().to_string().to_ascii_lowercase()),
-                None => accepted.client_hello().server_name().map(str::to_owned),
-            }),
-            None if length == MAX_HELLO_BYTES => {
+        let new_bytes = buffer[..length].get(self.parsed_bytes..).unwrap_or_default();
+        self.parsed_bytes = length;
+        match self
+            .reader
+            .read(new_bytes, MAX_HELLO_BYTES)
+            .map_err(|error| invalid(error.to_owned()))?
+        {
+            true => {
+                let name = self.reader.name().escape_ascii().to_string().to_ascii_lowercase();
+                // RFC 6066 forbids IP addresses, and servers ignore them.
+                Ok(Some(name).filter(|name| !name.is_empty() && name.parse::<IpAddr>().is_err()))
+            }
+            false if length == MAX_HELLO_BYTES => {
                 Err(invalid(format!("the ClientHello exceeds {MAX_HELLO_BYTES} bytes")))
             }
-            None => Err(io::ErrorKind::WouldBlock.into()),
+            false => Err(io::ErrorKind::WouldBlock.into()),
         }
-    }
-
-    /// `received` holds all bytes from the start of the connection.
-    fn parse(&mut self, received: &mut [u8]) -> io::Result<Option<Accepted>> {
-        self.mask.apply(received.get_mut(self.parsed_bytes..).unwrap_or_default());
-        let mut new_bytes = received.get(self.parsed_bytes..).unwrap_or_default();
-        self.parsed_bytes = received.len();
-        while !new_bytes.is_empty() && self.acceptor.read_tls(&mut new_bytes)? > 0 {
-            match self.acceptor.accept() {
-                Ok(None) => {}
-                Ok(accepted) => return Ok(accepted),
-                Err((error, _)) => return Err(invalid(format!("not a TLS ClientHello: {error}"))),
-            }
-        }
-        Ok(None)
     }
 }
 
