@@ -58,6 +58,7 @@ async fn pod_keeps_the_rules_of_a_headless_service_while_dns_caches_its_address(
     let servers = MemoryServers::default();
     let mut leader = Leader::new(&servers);
     for (color, pause, rules) in [
+        ("blue", Duration::ZERO, ""),
         ("green", Duration::ZERO, "web"),
         ("blue", Duration::ZERO, "web"),
         ("blue", SETTLE_TIME, "web"),
