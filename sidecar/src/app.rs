@@ -227,18 +227,19 @@ fn run_proxy(
         let authorizer = Arc::clone(&inbound.authorizer);
         let supervisor = Supervisor::new(config.public_listener, inbound, redirects)
             .with_gateway_health_listener(config.gateway_health_listener);
+        let annotations = Box::pin(follow_annotations(&config.upstreams, &state));
         let ports = Box::pin(async {
             tokio::select! {
                 // Poll the exposer before the supervisor. After a hot restart, inherited ports that
                 // are still unclaimed are closed as soon as the supervisor reports readiness.
                 biased;
-                never = exposer.run() => never,
+                never = run_until_replaced(&state, Box::pin(exposer.run())) => never,
                 never = supervisor.run() => never,
-                never = follow_annotations(&config.upstreams, &state) => never,
+                never = run_until_replaced(&state, annotations) => never,
             }
         });
         tokio::select! {
-            never = run_until_replaced(&state, ports) => match never {},
+            never = ports => match never {},
             never = Box::pin(authorizer.prefetch_keys()) => match never {},
             never = Box::pin(state.telemetry.export_spans(&state.dns)) => match never {},
             failed = follow_source(config.source, &state, config.gateway_health_listener) => failed,

@@ -172,6 +172,11 @@ impl Gateway {
         }
     }
 
+    /// Leaves the ports to a new process. The open connections keep following the configuration.
+    pub(crate) fn release_ports(&mut self) {
+        self.ports.values_mut().for_each(|port| port.sockets = Sockets::default());
+    }
+
     /// Applies the configuration, and opens and closes listeners.
     pub(crate) async fn reconcile(
         &mut self,
@@ -409,8 +414,8 @@ impl Gateway {
                 sockets: Sockets::default(),
             });
             port.listener.replace_config(config);
-            for address in &settings.addresses {
-                port.listen(*address);
+            if !self.environment.state.replaced.is_cancelled() {
+                settings.addresses.iter().for_each(|address| port.listen(*address));
             }
         }
     }
@@ -433,12 +438,8 @@ impl Port {
     }
 }
 
-/// A supervisor also drops its ports after a hot restart, when the open connections must keep their
-/// routes.
 impl Drop for Port {
     fn drop(&mut self) {
-        if !self.listener.environment.state.replaced.is_cancelled() {
-            self.listener.retire();
-        }
+        self.listener.retire();
     }
 }

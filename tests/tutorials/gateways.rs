@@ -13,6 +13,7 @@ mod differential;
 mod external_auth;
 mod fixture;
 mod forwarding;
+mod hot_restart;
 mod http2_clients;
 mod ingress;
 mod limits;
@@ -55,11 +56,14 @@ fn api_gateway_routes_requests() {
             status::top_and_explain_include_the_gateway,
             routes::most_specific_rule_wins,
             routes::only_the_most_specific_host_is_searched,
+            routes::exact_hostname_precedes_a_wider_one,
             routes::weights_are_relative,
             routes::path_and_host_are_rewritten,
             routes::redirects_keep_the_rest_of_the_url,
             routes::timeouts_end_requests,
             routes::matching_statuses_are_retried,
+            routes::reset_of_a_backend_is_not_retried_as_its_status,
+            routes::rewrite_cannot_name_a_group,
             protocols::tcp_service_is_reached_by_both_kinds_of_route,
             protocols::large_uploads_pass_over_tls,
             protocols::websockets_pass_through,
@@ -100,6 +104,7 @@ fn api_gateway_applies_access_rules() {
         [
             access_rules::listener_and_route_networks_combine,
             access_rules::changed_list_applies_to_open_connections,
+            access_rules::new_deny_ends_only_its_running_requests,
             access_rules::each_client_has_its_own_rate,
             access_rules::large_bodies_are_rejected,
             access_rules::large_http2_body_is_rejected,

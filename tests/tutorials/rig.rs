@@ -9,5 +9,6 @@ pub(crate) mod mesh;
 pub(crate) mod nginx;
 pub(crate) mod pages;
 pub(crate) mod resources;
+pub(crate) mod stream;
 pub(crate) mod tls;
 pub(crate) mod websocket;

@@ -74,10 +74,10 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   forwardBody:
-                    description: Sends the start of the request's body.
+                    description: Sends the request's body.
                     properties:
                       maxSize:
-                        description: Number of bytes from the start of the body.
+                        description: Maximum size in bytes. A request with a longer body gets status 413.
                         maximum: 1048576
                         minimum: 0
                         type: integer
@@ -106,7 +106,7 @@ spec:
                         maxItems: 64
                         type: array
                       allowedResponseHeaders:
-                        description: Headers of the service's response that the backend receives. The default is all.
+                        description: Headers of the service's response that the backend receives. The default is none.
                         items:
                           maxLength: 4096
                           type: string

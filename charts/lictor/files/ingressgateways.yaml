@@ -129,7 +129,7 @@ spec:
                               maxItems: 64
                               type: array
                             forwardBodyBytes:
-                              description: Number of bytes from the start of the body that the service receives.
+                              description: Maximum size of the body that the service receives. A longer body gets status 413.
                               minimum: 0
                               type: integer
                             path:
@@ -279,7 +279,7 @@ spec:
                                     maxItems: 64
                                     type: array
                                   forwardBodyBytes:
-                                    description: Number of bytes from the start of the body that the service receives.
+                                    description: Maximum size of the body that the service receives. A longer body gets status 413.
                                     minimum: 0
                                     type: integer
                                   path:

@@ -113,7 +113,7 @@ pub struct ExternalAuth {
     pub http: Option<HttpAuth>,
     /// Settings for the protocol `GRPC`.
     pub grpc: Option<GrpcAuth>,
-    /// Sends the start of the request's body.
+    /// Sends the request's body.
     pub forward_body: Option<ForwardBody>,
     /// Timeout for the decision, up to `1m`. The default is `5s`.
     pub timeout: Option<Duration>,
@@ -138,7 +138,7 @@ pub struct HttpAuth {
     pub path: Option<String>,
     /// Request headers that the service receives besides `Host` and `Authorization`.
     pub allowed_headers: Option<Vec<String>>,
-    /// Headers of the service's response that the backend receives. The default is all.
+    /// Headers of the service's response that the backend receives. The default is none.
     pub allowed_response_headers: Option<Vec<String>>,
 }
 
@@ -150,11 +150,11 @@ pub struct GrpcAuth {
     pub allowed_headers: Option<Vec<String>>,
 }
 
-/// The part of a body that an authorization service receives.
+/// The limit of the bodies that an authorization service receives.
 #[derive(JsonSchema)]
 #[schemars(rename_all = "camelCase")]
 pub struct ForwardBody {
-    /// Number of bytes from the start of the body.
+    /// Maximum size in bytes. A request with a longer body gets status 413.
     #[schemars(range(max = 1_048_576))]
     pub max_size: Option<u32>,
 }
@@ -185,7 +185,7 @@ pub struct MeshAuth {
     pub allowed_headers: Option<Vec<String>>,
     /// Headers of the service's response that the backend receives.
     pub allowed_response_headers: Option<Vec<String>>,
-    /// Number of bytes from the start of the body that the service receives.
+    /// Maximum size of the body that the service receives. A longer body gets status 413.
     pub forward_body_bytes: Option<u32>,
 }
 

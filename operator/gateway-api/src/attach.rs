@@ -13,7 +13,8 @@ use std::{
 };
 
 use lictor_api::types::gateway_api::{
-    Attachment, ListenerProtocol, ObjectName, Record, RecordKind, RouteRecord,
+    Attachment, ListenerProtocol, ObjectName, RANKS_AND_BACKOFF_LEVEL, Record, RecordKind,
+    RouteRecord,
 };
 use lictor_operator_base::contract::GATEWAY_CONTROLLER;
 
@@ -86,6 +87,9 @@ pub(super) fn attach_routes<'a>(
         let of_sidecars = of_sidecars.map(|it| needs_gateway(&it.service, it.port));
         if !record.rules.is_empty() {
             record.attachments = attachments(route, &bindings(&parents), gateways);
+            if inputs.feature_level < RANKS_AND_BACKOFF_LEVEL {
+                record.remove_ranks_and_backoff();
+            }
             let denial = protector.protect_route(route, &mut record, !parents.is_empty());
             unresolved = unresolved.or(denial);
             attacher.admit(route, &mut record, &mut services);
@@ -185,13 +189,14 @@ fn attachments(
         let gateway = &gateways[gateway];
         let listener = &gateway.listeners[listener];
         let is_accepted = gateway.rejection.is_none() && listener.rejection.is_none();
-        let is_taken = route.key.kind == RecordKind::TcpRoute
-            && listener.older_route(&route.key, &[]).is_some();
+        let is_taken =
+            route.key.kind == RecordKind::TcpRoute && listener.older_route(route, &[]).is_some();
         if let Some(record) = listener.record.as_ref().filter(|_| is_accepted && !is_taken) {
             attachments.push(Attachment {
                 gateway: gateway.name.clone(),
                 listener: record.name.clone(),
                 hostnames: hostnames.iter().map(|hostname| (*hostname).to_owned()).collect(),
+                wider_hostname: listener.wider_hostname(route).unwrap_or_default().to_owned(),
                 is_closed: false,
             });
         }

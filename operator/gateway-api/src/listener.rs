@@ -20,7 +20,7 @@ pub(super) use self::{
 use crate::{
     client_validation::ClientValidations,
     conditions::{ACCEPTED, CONFLICTED, Conditions, OVERLAPPING_TLS, PROGRAMMED, RESOLVED_REFS},
-    hostnames::HostClaims,
+    hostnames::{HostClaims, intersect},
     inputs::Inputs,
     objects::{GatewaySpec, ListenerSpec, ListenerStatus},
     problem::Problem,
@@ -149,27 +149,47 @@ impl<'a> Listener<'a> {
 
     /// Returns an older TCPRoute or TLSRoute that takes connections from `route`. `hostnames` are as
     /// in an attachment.
-    pub(super) fn older_route(
-        &self,
-        route: &RecordKey,
-        hostnames: &[&str],
-    ) -> Option<&'a RecordKey> {
-        let inherited = hostnames.is_empty().then_some(self.spec.hostname.as_str());
-        let hostnames = hostnames.iter().copied().chain(inherited);
-        hostnames.filter_map(|it| self.connection_routes.get(it).copied()).find(|it| *it != route)
+    pub(super) fn older_route(&self, route: &Route, hostnames: &[&str]) -> Option<&'a RecordKey> {
+        let names = self.ranked_hostnames(route, hostnames);
+        let mut oldest =
+            names.into_iter().filter_map(|name| self.connection_routes.get(name).copied());
+        oldest.find(|oldest| **oldest != route.key)
+    }
+
+    /// Returns the value of `Attachment::wider_hostname` for `route`.
+    pub(super) fn wider_hostname<'r>(&self, route: &'r Route) -> Option<&'r str> {
+        let own = self.spec.hostname.as_str();
+        let names = route.hostnames.iter().flatten().map(String::as_str);
+        let covering = names.filter(|name| intersect(own, name) == Some(own));
+        covering.max_by_key(|name| (*name == own, name.len())).filter(|name| *name != own)
+    }
+
+    /// Returns the route's own names for `hostnames`, or an empty one if it has none. Age decides
+    /// only between routes with an equal name.
+    fn ranked_hostnames<'r>(&self, route: &'r Route, hostnames: &[&'r str]) -> Vec<&'r str> {
+        let wider = self.wider_hostname(route);
+        let original =
+            |name: &&'r str| wider.filter(|_| *name == self.spec.hostname).unwrap_or(name);
+        hostnames.iter().map(original).chain(hostnames.is_empty().then_some("")).collect()
     }
 
     /// Routes must attach oldest first. `hostnames` are as in an attachment.
     pub(super) fn attach(&mut self, route: &'a Route, hostnames: &[&'a str]) {
         self.attached_routes += i64::from(route.rejection.is_none());
         let spec = self.spec;
+        let claims = match route.key.kind {
+            RecordKind::HttpRoute => &mut self.http_hosts,
+            RecordKind::GrpcRoute => &mut self.grpc_hosts,
+            _ => {
+                for hostname in self.ranked_hostnames(route, hostnames) {
+                    self.connection_routes.entry(hostname).or_insert(&route.key);
+                }
+                return;
+            }
+        };
         let inherited = hostnames.is_empty().then_some(spec.hostname.as_str());
         for hostname in hostnames.iter().copied().chain(inherited) {
-            match route.key.kind {
-                RecordKind::HttpRoute => self.http_hosts.claim(hostname, &route.key),
-                RecordKind::GrpcRoute => self.grpc_hosts.claim(hostname, &route.key),
-                _ => drop(self.connection_routes.entry(hostname).or_insert(&route.key)),
-            }
+            claims.claim(hostname, &route.key);
         }
     }
 

@@ -7,9 +7,8 @@ use lictor_operator_base::contract::GATEWAY_CONTROLLER;
 
 use crate::{
     conditions::{
-        ACCEPTED, CONFLICTED, IGNORED_BY_CALLERS, INSECURE_CORS, INSECURE_VALIDATION,
-        NO_WEIGHTED_BACKEND, OVERLAPPING_TLS, OVERRIDES_ENTRIES, PARTIALLY_INVALID, PROGRAMMED,
-        RESOLVED_REFS, UNSUPPORTED_FIELD, WORKLOAD,
+        ACCEPTED, CONFLICTED, INSECURE_VALIDATION, OVERLAPPING_TLS, PARTIALLY_INVALID, PROGRAMMED,
+        RESOLVED_REFS,
     },
     objects::{
         AncestorsStatus, BackendTlsPolicy, Condition, Gateway, GatewayClass, GatewayClassStatus,
@@ -25,22 +24,14 @@ const MAX_CONDITIONS: usize = 8;
 const MAX_PARENTS: usize = 32;
 const MAX_ANCESTORS: usize = 16;
 
-/// The types of conditions that this controller owns.
+/// This controller owns every condition with this prefix.
+const OWN_PREFIX: &str = "lictor.dev/";
+/// The standard types of conditions that this controller owns.
 const CLASS_TYPES: &[&str] = &[ACCEPTED];
-const GATEWAY_TYPES: &[&str] =
-    &[ACCEPTED, PROGRAMMED, RESOLVED_REFS, INSECURE_VALIDATION, UNSUPPORTED_FIELD, WORKLOAD];
+const GATEWAY_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, RESOLVED_REFS, INSECURE_VALIDATION];
 const LISTENER_TYPES: &[&str] = &[ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS];
 const POLICY_TYPES: &[&str] = &[ACCEPTED, RESOLVED_REFS];
-const ROUTE_TYPES: &[&str] = &[
-    ACCEPTED,
-    RESOLVED_REFS,
-    PARTIALLY_INVALID,
-    UNSUPPORTED_FIELD,
-    INSECURE_CORS,
-    NO_WEIGHTED_BACKEND,
-    OVERRIDES_ENTRIES,
-    IGNORED_BY_CALLERS,
-];
+const ROUTE_TYPES: &[&str] = &[ACCEPTED, RESOLVED_REFS, PARTIALLY_INVALID];
 
 /// Returns the whole status to write, or `None` if the class already has it.
 pub fn class_status_update(
@@ -176,7 +167,7 @@ fn with_conditions(entry: &RouteParentStatus, conditions: Vec<Condition>) -> Rou
     }
 }
 
-/// Replaces the conditions whose types are in `own_types`.
+/// Replaces the conditions whose types are in `own_types` or have [`OWN_PREFIX`].
 fn merge(
     current: &[Condition],
     desired: &[Condition],
@@ -192,7 +183,7 @@ fn merge(
     };
     let mut merged = Vec::with_capacity(desired.len());
     for known in current {
-        if !own_types.contains(&known.r#type.as_str()) {
+        if !own_types.contains(&known.r#type.as_str()) && !known.r#type.starts_with(OWN_PREFIX) {
             merged.push(known.clone());
         } else if let Some(wanted) = desired.iter().find(|it| it.r#type == known.r#type) {
             merged.push(with_time(wanted, Some(known)));

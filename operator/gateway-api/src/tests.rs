@@ -159,7 +159,7 @@ impl Cluster {
             certificates: &self.certificates,
             workloads: &self.workloads,
             server_problem: self.server_problem,
-            feature_level: if self.has_old_servers { 16 } else { 17 },
+            feature_level: if self.has_old_servers { 16 } else { 18 },
             reserved_ports: &[19000],
             service_conflicts: self.service_conflicts.as_ref(),
         })

@@ -178,7 +178,8 @@ impl SelectedPolicies<'_> {
         Ok(all)
     }
 
-    fn check_networks(&self, client: IpAddr) -> Result<(), Outcome> {
+    /// Checks the address of a client without counting it.
+    pub fn check_networks(&self, client: IpAddr) -> Result<(), Outcome> {
         let Some(policy) = self.policies.iter().find(|it| !it.networks.admits(client)) else {
             return Ok(());
         };

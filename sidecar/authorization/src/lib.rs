@@ -29,7 +29,7 @@ use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request::Parts};
 use lictor_api::{SpiffeId, holder::HolderId, mesh::v1};
-use lictor_l7::request_body::ClientBody;
+use lictor_l7::{request_body::ClientBody, saved_head::SavedHead};
 use lictor_rules::{NormalizationError, normalize_request};
 use lictor_sidecar_base::outcome::{Class, Outcome};
 use parking_lot::Mutex;
@@ -150,20 +150,7 @@ impl<C: ConfigSource> Authorizer<C> {
         body: &impl BodySource,
     ) -> Result<Admission, Box<Refusal>> {
         let checks = self.current_checks().ok_or_else(|| Refusal::standard(not_ready()))?;
-        // No rule reads the path of a caller that could also send any bytes.
-        if !(checks.is_lenient && checks.policy.admit(caller.source()).is_ok()) {
-            normalize_request(request, &checks.normalization).map_err(normalization_refusal)?;
-        }
-        // A permission can match a payload header, so a forged one must be gone by then.
-        checks.jwt_providers.remove_payload_headers(&mut request.headers);
-        let Allowed { verdict, is_unmatched } = checks
-            .policy
-            .decide_request(caller.source(), request, &checks.normalization)
-            .map_err(|denied| {
-                let is_ambiguous = matches!(denied, Denied::Ambiguous(_));
-                let class = if is_ambiguous { Class::BadRequest } else { Class::Denied };
-                Refusal::standard(Outcome::because(class, denied))
-            })?;
+        let Allowed { verdict, is_unmatched } = checks.apply_intentions(caller, request)?;
         if verdict.jwt.iter().any(Option::is_some) {
             let verification = Box::pin(checks.jwt_providers.verify_request(verdict, request));
             verification.await.map_err(Refusal::standard)?;
@@ -179,6 +166,16 @@ impl<C: ConfigSource> Authorizer<C> {
         ))
         .await?;
         Ok(Admission { response_headers, is_unmatched })
+    }
+
+    /// Returns why the current intentions deny a running request, if they do. JWTs are not verified
+    /// again, because a request may outlive its token.
+    pub fn find_new_denial(&self, caller: &Caller, request: &SavedHead) -> Option<Outcome> {
+        let outcome = match self.current_checks().zip(request.restore()) {
+            Some((checks, mut head)) => checks.apply_intentions(caller, &mut head).err()?.outcome,
+            None => not_ready(),
+        };
+        Some(Outcome { class: Class::Revoked, ..outcome })
     }
 
     /// Asks the external authorization services about a TCP connection that the intentions allow.
@@ -264,6 +261,27 @@ impl CompiledChecks {
             rate_limits,
             external_services,
         }
+    }
+
+    /// Normalizes a request, and decides it.
+    fn apply_intentions(
+        &self,
+        caller: &Caller,
+        request: &mut Parts,
+    ) -> Result<Allowed<'_>, Box<Refusal>> {
+        // No rule reads the path of a caller that could also send any bytes.
+        if !(self.is_lenient && self.policy.admit(caller.source()).is_ok()) {
+            normalize_request(request, &self.normalization).map_err(normalization_refusal)?;
+        }
+        // A permission can match a payload header, so a forged one must be gone by then.
+        self.jwt_providers.remove_payload_headers(&mut request.headers);
+        self.policy.decide_request(caller.source(), request, &self.normalization).map_err(
+            |denied| {
+                let is_ambiguous = matches!(denied, Denied::Ambiguous(_));
+                let class = if is_ambiguous { Class::BadRequest } else { Class::Denied };
+                Refusal::standard(Outcome::because(class, denied))
+            },
+        )
     }
 }
 

@@ -34,7 +34,9 @@ pub struct RequestTimeouts {
 #[derive(Default)]
 pub struct Deadlines {
     running: Option<Box<RunningTimeouts>>,
-    /// Ends a request that shares its connection with the requests of other callers.
+    /// The deadlines of the attempt whose response is being sent.
+    pub of_attempt: Option<Box<Self>>,
+    /// Completes when new rules deny the request.
     pub revocation: Option<BoxFuture<'static, Outcome>>,
 }
 
@@ -46,14 +48,13 @@ struct RunningTimeouts {
 }
 
 impl Deadlines {
-    pub fn start(timeouts: RequestTimeouts) -> Self {
+    pub fn start(&mut self, timeouts: RequestTimeouts) {
         let enabled = [timeouts.total, timeouts.idle].into_iter().filter(|time| !time.is_zero());
-        let running = enabled.min().map(|first| {
+        self.running = enabled.min().map(|first| {
             let now = Instant::now();
             let timer = Box::pin(sleep_until(now + first.min(MAX_TIMEOUT)));
             Box::new(RunningTimeouts { timeouts, started: now, last_response_data: now, timer })
         });
-        Self { running, revocation: None }
     }
 
     /// Runs `forwarding` until it completes or a timeout expires. The caller pins it, because an
@@ -93,6 +94,11 @@ impl Deadlines {
             && let Poll::Ready(outcome) = revocation.as_mut().poll(cx)
         {
             self.revocation = None;
+            return Poll::Ready(outcome);
+        }
+        if let Some(of_attempt) = &mut self.of_attempt
+            && let Poll::Ready(outcome) = of_attempt.poll_expired(cx, upload)
+        {
             return Poll::Ready(outcome);
         }
         let Some(running) = &mut self.running else { return Poll::Pending };

@@ -26,6 +26,7 @@ pub mod pool;
 pub mod record;
 mod reply;
 pub mod request_body;
+pub mod saved_head;
 pub mod server;
 pub mod session;
 mod splice;

@@ -12,7 +12,7 @@ use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use lictor_runtime::accept::{Accepted, ConnectionLimiter, Connections, WhenFull};
-use lictor_sidecar_net::ports::Port;
+use lictor_sidecar_net::{ports::Port, protocol::proxy_protocol};
 use tokio::{net::TcpStream, time::timeout};
 
 /// Maximum size of a request head. hyper's default is 400 KiB per connection.
@@ -52,7 +52,9 @@ pub(crate) async fn serve_one(
     limit: Duration,
     pages: RequestHandler,
 ) {
-    let Accepted { stream, slot: Some(_slot), .. } = accepted else { return };
+    let Accepted { mut stream, slot: Some(_slot), .. } = accepted else { return };
+    let skipping = proxy_protocol::skip_if_present(&mut stream);
+    let Ok(Ok(())) = timeout(limit.min(HEAD_TIMEOUT), skipping).await else { return };
     let service = service_fn(|request: Request<Incoming>| {
         let page = pages(request.into_parts().0);
         async move { Ok::<_, !>(page.await) }

@@ -104,13 +104,37 @@ impl Supervisor {
         Self { gateway_health_listener: address, ..self }
     }
 
-    /// Opens and closes listeners as the upstreams and the registration change. Never returns.
+    /// Follows the configuration. Never returns.
     pub(crate) async fn run(mut self) -> ! {
+        self.manage_listeners().await;
+        self.release_ports();
+        // The open connections of a gateway get new access rules only from here.
+        let mut snapshots = self.inbound.state.snapshot.subscribe();
+        loop {
+            let snapshot = Arc::clone(&snapshots.borrow_and_update());
+            Box::pin(self.reconcile_gateway(&snapshot)).await;
+            tokio::select! {
+                _ = snapshots.changed() => {}
+                () = self.wait_until_gateway_is_outdated() => {}
+            }
+        }
+    }
+
+    fn release_ports(&mut self) {
+        self.open.clear();
+        (self.open_public, self.open_redirected, self.plaintext_listener) = Default::default();
+        self.gateway.iter_mut().for_each(|gateway| gateway.release_ports());
+        self.sni_gateway.iter_mut().for_each(SniGateway::release_ports);
+    }
+
+    /// Opens and closes listeners as the upstreams and the registration change, until a new process
+    /// has taken over the ports.
+    async fn manage_listeners(&mut self) {
         let state = Arc::clone(&self.inbound.state);
         let mut snapshots = state.snapshot.subscribe();
         let mut own = state.local_upstreams.subscribe();
         let mut others: Vec<_> = state.others.iter().map(|it| it.snapshot.subscribe()).collect();
-        loop {
+        while !state.replaced.is_cancelled() {
             let snapshot = Arc::clone(&snapshots.borrow_and_update());
             let wanted = desired_listeners(&own.borrow_and_update(), &snapshot);
             let mut status = Listeners {
@@ -137,6 +161,7 @@ impl Supervisor {
             tokio::select! {
                 _ = snapshots.changed() => {}
                 _ = own.changed() => {}
+                () = state.replaced.cancelled() => {}
                 () = self.wait_until_gateway_is_outdated() => {}
                 () = wait_for_any_snapshot_change(&mut others) => {}
                 () = tokio::time::sleep(BIND_RETRY_INTERVAL), if incomplete => {}

@@ -97,6 +97,10 @@ async fn serve_stream(
         max_connections: settings.max_connections_per_client,
     };
     let charge = environment.capacity.admit(ip, share, bytes, Instant::now())?;
+    if settings.is_for_health {
+        let skipping = proxy_protocol::skip_if_present(&mut stream);
+        Box::pin(limit_handshake(listener, &charge, skipping)).await?;
+    }
     if settings.sections.has_tls_routes() {
         let name = Box::pin(limit_handshake(listener, &charge, peek_server_name(&stream))).await?;
         routing = route_by_server_name(&settings, name.unwrap_or_default())?;

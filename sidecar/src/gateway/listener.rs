@@ -2,19 +2,24 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
 };
 
-use http::HeaderValue;
+use http::{HeaderValue, header};
 use lictor_api::mesh::v1;
 use lictor_copy::PublicTlsConfig;
+use lictor_l7::saved_head::SavedHead;
 use lictor_rules::{
     InvalidRule,
     gateway::{ForwardingTrust, HostMap, HostPattern, Redirect, Route, Sections},
 };
 use lictor_sidecar_authorization::{JwtProviders, access_policy::AccessPolicies};
-use lictor_sidecar_base::{capacity::Capacity, drain::Drain, outcome::Outcome};
+use lictor_sidecar_base::{
+    capacity::Capacity,
+    drain::Drain,
+    outcome::{Class, Outcome},
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -44,6 +49,8 @@ pub(super) struct Listener {
     admission: watch::Sender<()>,
     /// Canceled when the listener is removed, or when a graceful shutdown starts.
     pub(super) closing: CancellationToken,
+    /// Canceled when the listener is removed.
+    removed: CancellationToken,
 }
 
 /// Everything that decides a connection or a request.
@@ -149,6 +156,17 @@ impl ListenerConfig {
     pub(super) fn find_hosts(&self, name: &str) -> Option<HostChain<'_>> {
         self.hosts.find(name).map(|first| HostChain { first, all: &self.hosts_source })
     }
+
+    /// Applies the networks of the access policies to a running request. It outlives the removal of
+    /// its route.
+    fn recheck_request(&self, client: IpAddr, request: &SavedHead) -> Result<(), Outcome> {
+        let head = request.restore().ok_or_else(|| Outcome::new(Class::Revoked))?;
+        let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
+        let Some(hosts) = self.find_hosts(host.unwrap_or_default()) else { return Ok(()) };
+        let guards = hosts.guards(&head, &self.policies.normalization);
+        let policies = guards.iter().flat_map(|guard| &guard.policies);
+        self.policies.access.select(policies)?.check_networks(client)
+    }
 }
 
 pub(super) fn is_tcp(message: &v1::GatewayListener) -> bool {
@@ -172,6 +190,7 @@ impl Listener {
             config: watch::Sender::new(config),
             admission: watch::Sender::default(),
             closing: environment.drain.begun.child_token(),
+            removed: CancellationToken::new(),
         })
     }
 
@@ -204,16 +223,37 @@ impl Listener {
         }
     }
 
+    /// Subscribes to the changes that can exclude a client. Call this before [`Self::config`].
+    pub(super) fn admission_changes(&self) -> watch::Receiver<()> {
+        self.admission.subscribe()
+    }
+
+    /// Returns when new access policies deny a running request.
+    pub(super) async fn wait_until_denied(
+        self: Arc<Self>,
+        mut changes: watch::Receiver<()>,
+        client: IpAddr,
+        request: SavedHead,
+    ) -> Outcome {
+        loop {
+            // The listener owns the sender, so the channel stays open.
+            drop(changes.changed().await);
+            if let Err(denied) = self.config().recheck_request(client, &request) {
+                return denied;
+            }
+        }
+    }
+
     /// Returns when the open connections must be reset, after a shutdown or after the removal of
     /// the listener.
     pub(super) async fn wait_for_end_of_grace(&self) {
         let Environment { drain, limits, .. } = &*self.environment;
         self.closing.cancelled().await;
-        if drain.begun.is_cancelled() {
-            drain.cut.cancelled().await;
-        } else {
-            Box::pin(tokio::time::sleep(limits.drain)).await;
-        }
+        let after_removal = async {
+            self.removed.cancelled().await;
+            tokio::time::sleep(limits.drain).await;
+        };
+        Box::pin(drain.cut.run_until_cancelled(after_removal)).await;
     }
 
     /// Closes the HTTP connections of a removed listener after their running requests. A client
@@ -222,6 +262,7 @@ impl Listener {
         let (hosts, hosts_source, backends) = Default::default();
         let config = ListenerConfig { hosts, hosts_source, backends, ..(*self.config()).clone() };
         self.replace_config(Arc::new(config));
+        self.removed.cancel();
         self.closing.cancel();
     }
 }

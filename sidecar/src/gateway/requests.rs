@@ -9,11 +9,11 @@ use std::{
     time::Instant,
 };
 
-use http::{
-    HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Version, header, request::Parts,
+use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header, request::Parts};
+use lictor_l7::{saved_head::SavedHead, server::Handler, session::Session};
+use lictor_rules::{
+    Variables, authorization_headers::CERTIFICATE_HEADERS, gateway::Client, normalize_request,
 };
-use lictor_l7::{server::Handler, session::Session};
-use lictor_rules::{Variables, gateway::Client, normalize_request};
 use lictor_sidecar_authorization::{
     Origin, Refusal, client_certificate::public_header_value, normalization_refusal,
 };
@@ -37,11 +37,6 @@ use crate::{
 
 /// The memory of a request apart from its head, including an HTTP/1 connection to its backend.
 const REQUEST_BYTES: usize = 48 << 10;
-/// A backend's sidecar replaces the first header with the gateway's own certificate.
-const CERTIFICATE_HEADERS: [HeaderName; 2] = [
-    HeaderName::from_static("x-forwarded-client-cert"),
-    HeaderName::from_static("x-lictor-client-cert"),
-];
 
 /// The facts from a connection's TLS handshake.
 #[derive(Default)]
@@ -98,7 +93,7 @@ impl Handler<TrackedRequest> for GatewayRequests {
 
     fn handle(self: Arc<Self>, mut head: Parts, mut exchange: Box<Exchange>) -> PendingResponse {
         Box::pin(async move {
-            let config = self.listener.config();
+            let (changes, config) = (self.listener.admission_changes(), self.listener.config());
             let mut client = self.sender;
             let routed = match self.find_route(&config, &mut client, &mut head, &mut exchange) {
                 Ok(routed) => routed,
@@ -106,6 +101,9 @@ impl Handler<TrackedRequest> for GatewayRequests {
                     return self.finish(&config, client, head.version, reply.send(exchange));
                 }
             };
+            let (listener, saved) = (Arc::clone(&self.listener), SavedHead::new(&head));
+            let denied = listener.wait_until_denied(changes, client.address.ip(), saved);
+            exchange.deadlines.revocation = Some(Box::pin(denied));
             let variables = Variables {
                 remote: routed.client.address,
                 direct_remote: Some(self.peer),

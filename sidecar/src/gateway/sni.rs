@@ -16,6 +16,7 @@ use lictor_sidecar_net::{
     tls::{certs::Identity, expiry::ALWAYS},
 };
 use tokio::{sync::watch, time::sleep};
+use tokio_util::sync::CancellationToken;
 
 use self::dispatch::Dispatcher;
 use super::sockets::Sockets;
@@ -35,6 +36,7 @@ pub(crate) struct SniGateway {
     dispatcher: Arc<Dispatcher>,
     identities: watch::Receiver<Option<Arc<Identity>>>,
     sockets: Sockets,
+    replaced: CancellationToken,
     /// The problem with the configured addresses. It is logged once.
     address_error: Option<String>,
 }
@@ -50,6 +52,7 @@ impl SniGateway {
             dispatcher: Arc::new(Dispatcher::new(state, limits, drain, terminates_tls)),
             identities: state.certs.current().subscribe(),
             sockets: Sockets::default(),
+            replaced: state.replaced.clone(),
             address_error: None,
         }
     }
@@ -65,6 +68,11 @@ impl SniGateway {
             _ = self.identities.changed() => {}
             () = sleep(BIND_RETRY_INTERVAL), if has_bind_error => {}
         }
+    }
+
+    /// Leaves the ports to a new process. The open connections keep following the configuration.
+    pub(crate) fn release_ports(&mut self) {
+        self.sockets = Sockets::default();
     }
 
     /// Applies the routes, and opens and closes sockets.
@@ -84,7 +92,7 @@ impl SniGateway {
         self.address_error = error;
         self.sockets.close_all_except(&addresses).await;
         let has_certificate = self.identities.borrow_and_update().is_some();
-        if has_certificate {
+        if has_certificate && !self.replaced.is_cancelled() {
             addresses.into_iter().for_each(|address| self.listen(address));
         }
         let error = self.address_error.as_ref().or(self.sockets.first_error()).cloned();

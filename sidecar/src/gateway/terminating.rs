@@ -177,13 +177,11 @@ impl LinkedServices {
     }
 }
 
-/// Backends get no more updates after this. After a hot restart, open connections keep them anyway.
+/// Backends get no more updates after this.
 impl Drop for LinkedServices {
     fn drop(&mut self) {
-        if !self.gateway.state.replaced.is_cancelled() {
-            for route in self.lock_table().routes.values() {
-                route.backend.retired.cancel();
-            }
+        for route in self.lock_table().routes.values() {
+            route.backend.retired.cancel();
         }
     }
 }

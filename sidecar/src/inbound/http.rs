@@ -75,7 +75,6 @@ impl Inbound {
             inbound: Arc::clone(self),
             client_certificate: client_certificate::header_value(&caller, client.peer.chain()),
             caller,
-            is_vouched: false,
             port: client.port,
             backend: client.backend.clone(),
             is_lictor_peer: client.offers_mesh && client.opened.is_none_or(|it| it == Stream::Http),

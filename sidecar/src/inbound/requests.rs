@@ -16,13 +16,14 @@ use std::{
 use http::{HeaderValue, Response, Version, request::Parts};
 use lictor_api::{SpiffeId, mesh::v1, peer_name};
 use lictor_l7::{
-    deadlines::{Deadlines, RequestTimeouts},
+    deadlines::RequestTimeouts,
     headers::{
         CLIENT_CERTIFICATE, LICTOR_PEER, UNREACHED, VOUCHED_CALLER, build_request,
         remove_sidecar_markers,
     },
     pool::{Lease, MAX_HTTP2_CONNECTIONS, UpstreamBody},
     request_body::ClientBody,
+    saved_head::SavedHead,
     server::Handler,
     transport::Socket,
 };
@@ -45,8 +46,8 @@ use crate::l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest};
 const HTTP2_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of HTTP/1.1 connections to the application that one request tries.
 const MAX_HTTP1_CONNECTIONS: u32 = 3;
-/// How long the requests of a client may keep running after the client has been denied entirely.
-/// Short requests end in this time, so only streams are reset.
+/// How long a request may keep running after a new deny. Short requests end in this time, so only
+/// streams are reset.
 pub(super) const REVOCATION_GRACE: Duration = Duration::from_millis(400);
 pub(super) const MARKER: HeaderValue = HeaderValue::from_static("1");
 
@@ -55,8 +56,6 @@ pub(super) struct InboundRequests {
     pub(super) inbound: Arc<Inbound>,
     pub(super) source: Arc<RequestSource>,
     pub(super) caller: Caller,
-    /// Whether a mesh gateway has named the caller, which does not own the connection.
-    pub(super) is_vouched: bool,
     /// The application port that the client asked for. `None` is the default port.
     pub(super) port: Option<u16>,
     /// Takes the place of the application at a terminating gateway.
@@ -101,8 +100,7 @@ impl Handler<TrackedRequest> for InboundRequests {
             if vouched.is_some() {
                 head.headers.remove(VOUCHED_CALLER);
             }
-            let mut response =
-                vouched.as_deref().unwrap_or(&self).respond(&mut head, exchange).await;
+            let mut response = vouched.as_ref().unwrap_or(&self).respond(&mut head, exchange).await;
             if is_first && self.is_lictor_peer {
                 response.headers_mut().insert(LICTOR_PEER, MARKER);
             }
@@ -118,7 +116,7 @@ impl InboundRequests {
 
     /// Returns the context of the caller that a request names, if the client is a mesh gateway. That
     /// caller counts as a peer's, so the local intentions never apply to it.
-    fn of_vouched_caller(&self, head: &Parts) -> Option<Box<Self>> {
+    fn of_vouched_caller(&self, head: &Parts) -> Option<Arc<Self>> {
         let SpiffeId::MeshGateway { .. } = self.caller.id else { return None };
         let id = head.headers.get(VOUCHED_CALLER)?.to_str().ok()?.parse::<SpiffeId>().ok();
         let id = id.filter(|it| it.service_name().is_some())?;
@@ -131,12 +129,11 @@ impl InboundRequests {
             datacenter: location,
             ..self.inbound.request_source(self.source.service.clone(), caller.address)
         };
-        Some(Box::new(Self {
+        Some(Arc::new(Self {
             inbound: Arc::clone(&self.inbound),
             source: Arc::new(source),
             client_certificate: client_certificate::vouched_header_value(&caller),
             caller,
-            is_vouched: true,
             backend: self.backend.clone(),
             has_expired: AtomicBool::new(self.has_expired.load(Relaxed)),
             unused_connection: None,
@@ -145,7 +142,7 @@ impl InboundRequests {
     }
 
     async fn respond(
-        &self,
+        self: &Arc<Self>,
         head: &mut Parts,
         mut exchange: Box<Exchange>,
     ) -> Response<ResponseBody> {
@@ -158,6 +155,9 @@ impl InboundRequests {
         if let Err(outcome) = self.check_connection() {
             return self.reject(exchange, outcome);
         }
+        let changes = self.inbound.state.policy.subscribe();
+        let denied = Arc::clone(self).wait_until_denied(changes, SavedHead::new(head));
+        exchange.deadlines.revocation = Some(Box::pin(denied));
         let authorizer = &self.inbound.authorizer;
         let Admission { response_headers: added, is_unmatched } =
             match authorizer.authorize_request(&self.caller, head, &exchange.upload).await {
@@ -180,6 +180,24 @@ impl InboundRequests {
             headers.append(name, value.clone());
         }
         exchange.respond(response)
+    }
+
+    /// Returns when a running request must end, because new intentions deny it.
+    async fn wait_until_denied(
+        self: Arc<Self>,
+        mut changes: watch::Receiver<Option<Arc<Policy>>>,
+        request: SavedHead,
+    ) -> Outcome {
+        let find_denial = || self.inbound.authorizer.find_new_denial(&self.caller, &request);
+        while changes.changed().await.is_ok() {
+            if find_denial().is_some() {
+                Box::pin(sleep(REVOCATION_GRACE)).await;
+                if let Some(denial) = find_denial() {
+                    return denial;
+                }
+            }
+        }
+        std::future::pending().await
     }
 
     pub(super) fn check_connection(&self) -> Result<(), Outcome> {
@@ -234,15 +252,11 @@ impl InboundRequests {
             Some(_) => head.version == Version::HTTP_2,
             None => self.application_speaks_http2(proxy) && !exchange.is_upgrade(),
         };
-        exchange.deadlines = Deadlines::start(RequestTimeouts {
+        exchange.deadlines.start(RequestTimeouts {
             total: Duration::from_millis(settings.map_or(0, |it| it.request_timeout_ms)),
             total_setting: "LocalRequestTimeoutMs",
             ..RequestTimeouts::default()
         });
-        if self.is_vouched {
-            let denied = wait_until_denied(inbound.state.policy.subscribe(), self.caller.clone());
-            exchange.deadlines.revocation = Some(Box::pin(denied));
-        }
         if exchange.opens_tunnel() {
             self.restrict_tunnel(head, exchange);
         }
@@ -370,19 +384,4 @@ impl InboundRequests {
 /// Checks that a client may send at least some requests. Without a policy, every client is denied.
 pub(super) fn admit_requests(policy: Option<&Policy>, caller: &Caller) -> Result<(), Denied> {
     policy.map_or(Err(Denied::Intention), |policy| policy.admit_requests(caller.source()))
-}
-
-/// Returns when the running requests of a caller that is denied entirely must end.
-async fn wait_until_denied(
-    mut policy: watch::Receiver<Option<Arc<Policy>>>,
-    caller: Caller,
-) -> Outcome {
-    let check = |policy: &Option<Arc<Policy>>| admit_requests(policy.as_deref(), &caller);
-    while policy.wait_for(|it| check(it).is_err()).await.is_ok() {
-        sleep(REVOCATION_GRACE).await;
-        if let Err(denied) = check(&policy.borrow()) {
-            return Outcome::because(Class::Revoked, denied);
-        }
-    }
-    std::future::pending().await
 }

@@ -8,12 +8,14 @@
 
 use std::{
     net::SocketAddr,
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use http::{HeaderMap, Response, StatusCode, request::Parts};
 use lictor_l7::{
+    deadlines::{Deadlines, RequestTimeouts},
     headers::{REASON, UNREACHED, build_request, remove_sidecar_markers, set_https_scheme},
     pool::{Lease, SendError, UpstreamBody},
     request_body::ClientBody,
@@ -45,10 +47,6 @@ use crate::{
     },
 };
 
-/// The longest pause before the first retry. It doubles with each retry, up to the maximum.
-const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(25);
-const MAX_RETRY_PAUSE: Duration = Duration::from_millis(250);
-
 /// One request on its way to a cluster.
 pub(super) struct Forwarding<'a> {
     pub(super) head: &'a Parts,
@@ -60,6 +58,8 @@ pub(super) struct Forwarding<'a> {
     pub(super) selection: Selection,
     pub(super) is_http2: bool,
     pub(super) drain: &'a Drain,
+    /// The timeout of the last attempt, which also covers its response body.
+    pub(super) attempt_deadlines: Option<Box<Deadlines>>,
 }
 
 type Forwarded = Result<Response<UpstreamBody>, Outcome>;
@@ -72,24 +72,48 @@ impl Forwarding<'_> {
     ) -> Forwarded {
         let (mut retries, mut failed) = (0, Vec::new());
         loop {
-            let result = self.send_until_delivered(&mut failed).await;
-            let wants_retry = conditions
-                .is_some_and(|it| retries < it.max_retries() && is_retriable(it, &result));
+            let (result, is_safe_timeout) =
+                match conditions.and_then(RetryConditions::attempt_timeout) {
+                    None => (self.send_until_delivered(&mut failed).await, false),
+                    Some(limit) => Box::pin(self.send_within(limit, &mut failed)).await,
+                };
             let has_budget = || self.cluster.limiter.take_retry(Instant::now());
-            if !(wants_retry && self.upload.abort_for_retry(has_budget)) {
+            let Some(conditions) = conditions.filter(|conditions| {
+                retries < conditions.max_retries()
+                    && (is_safe_timeout || is_retriable(conditions, &result))
+                    && self.upload.abort_for_retry(has_budget)
+            }) else {
                 return result;
-            }
+            };
             if let Ok(response) = result {
                 response.into_body().discard();
             }
             failed.extend(self.attempt.take().map(|attempt| Arc::clone(&attempt.instance)));
             self.record.count_retry();
-            let longest =
-                FIRST_RETRY_PAUSE.saturating_mul(1 << retries.min(4)).min(MAX_RETRY_PAUSE);
-            let pause = longest.mul_f64(rand::rng().random());
+            let pause = conditions.pause(retries, rand::rng().random());
             Box::pin(tokio::time::sleep(pause)).await;
             retries += 1;
         }
+    }
+
+    /// Makes one attempt with a timeout. Also returns whether the attempt has timed out although
+    /// its method has no effects, so that a retry is safe.
+    async fn send_within(
+        &mut self,
+        limit: Duration,
+        failed: &mut Vec<Arc<Instance>>,
+    ) -> (Forwarded, bool) {
+        let (mut deadlines, upload) = (Deadlines::default(), self.upload);
+        let total_setting = "timeouts.backendRequest";
+        deadlines.start(RequestTimeouts { total: limit, total_setting, ..<_>::default() });
+        let result = deadlines.limit(upload, pin!(self.send_until_delivered(failed))).await;
+        let has_expired = result.as_ref().is_err_and(|error| error.class == Class::RequestTimeout);
+        if has_expired && let Some(attempt) = self.attempt.take() {
+            self.cluster.handle.record_response(&attempt, true);
+            failed.push(Arc::clone(&attempt.instance));
+        }
+        self.attempt_deadlines = Some(Box::new(deadlines));
+        (result, has_expired && self.head.method.is_safe())
     }
 
     /// Tries instances until the request may have reached an application. `failed` has the instances

@@ -10,8 +10,7 @@ use std::{
 use http::{HeaderName, HeaderValue, Response, Version, header, request::Parts};
 use lictor_api::mesh::v1::service_port::Role;
 use lictor_l7::{
-    deadlines::Deadlines, headers::VOUCHED_CALLER, limits::RequestLimits, pool::UpstreamBody,
-    session::Session,
+    headers::VOUCHED_CALLER, limits::RequestLimits, pool::UpstreamBody, session::Session,
 };
 use lictor_rules::{Variables, gateway};
 use lictor_sidecar_base::{
@@ -188,10 +187,19 @@ impl HttpCluster {
         }
         let Exchange { record, upload, deadlines, permit, .. } = exchange;
         let TrackedRequest { telemetry: record, attempt, .. } = record;
-        *deadlines = Deadlines::start(timeouts);
+        deadlines.start(timeouts);
         let (cluster, selection) = (self, Selection { only, hash, defaults_to_round_robin: true });
-        let mut forwarding =
-            Forwarding { head, upload, record, attempt, cluster, selection, is_http2, drain };
+        let mut forwarding = Forwarding {
+            head,
+            upload,
+            record,
+            attempt,
+            cluster,
+            selection,
+            is_http2,
+            drain,
+            attempt_deadlines: None,
+        };
         let forwarded = {
             let sending = pin!(async {
                 *permit = Some(self.limiter.admit(limits).await?);
@@ -199,6 +207,7 @@ impl HttpCluster {
             });
             deadlines.limit(upload, sending).await
         };
+        deadlines.of_attempt = forwarding.attempt_deadlines;
         // An attempt that is still running has timed out.
         if let (Err(_), Some(attempt)) = (&forwarded, &attempt) {
             self.handle.record_response(attempt, true);

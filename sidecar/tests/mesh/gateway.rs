@@ -4,6 +4,7 @@ mod fixture;
 mod mesh_backends;
 mod mirrors;
 mod plaintext_backends;
+mod retries;
 mod tls_backends;
 mod tls_listeners;
 

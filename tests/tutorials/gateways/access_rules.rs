@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::{runtime::Builder, time::timeout};
 
 use super::fixture::{Edge, GATEWAY, filtered_rule, is_rejected, outcome_on, prefix_rule};
-use crate::rig::{client::Client, grpc, http1::TIMEOUT};
+use crate::rig::{application::INTERCEPT, client::Client, grpc, http1::TIMEOUT, stream::Stream};
 
 const OFFICE: [u8; 4] = [127, 0, 1, 5];
 const GUEST: [u8; 4] = [127, 0, 1, 200];
@@ -80,6 +80,23 @@ pub(super) fn changed_list_applies_to_open_connections(edge: &mut Edge) {
         eventually(expected, || (outcome_on(&mut connection) == expected).then_some(()));
         assert_eq!(client.with_source(GUEST).outcome("GET /", &[]), "blue");
     }
+}
+
+pub(super) fn new_deny_ends_only_its_running_requests(edge: &mut Edge) {
+    let client = edge.serve_blue("running", json!({}));
+    client.wait_for_outcome("GET /", "blue");
+    let [denied, mut other_path, mut other_client] =
+        [(GUEST, "/admin/events"), (GUEST, "/events"), (OFFICE, "/admin/events")]
+            .map(|(source, path)| Stream::start(client.with_source(source), path, &edge.blue));
+    let mut waiting = client.with_source(GUEST).start_request("GET /admin/poll", &[INTERCEPT]);
+    let _unanswered = edge.blue.intercepted_request();
+
+    let admin = protected_rule("/admin", &json!({ "AllowedNetworks": ["127.0.1.5"] }));
+    edge.write_http_route("running", "running", &[], &[admin, prefix_rule("/", "blue")]);
+    denied.assert_is_cut_off();
+    assert_eq!(waiting.read_message().unwrap().outcome(), DENIED);
+    other_path.assert_continues();
+    other_client.assert_continues();
 }
 
 pub(super) fn each_client_has_its_own_rate(edge: &mut Edge) {
@@ -174,6 +191,11 @@ pub(super) fn invalid_rules_are_rejected(edge: &mut Edge) {
         ("http", json!({ "AllowedNetwork": ["10.0.0.0/8"] }), "AllowedNetwork"),
         ("http", json!({ "RateLimit": { "Burst": 5 } }), "RateLimit.Requests"),
         ("http", json!({ "ExternalAuth": {} }), "ExternalAuth.Service"),
+        (
+            "http",
+            json!({ "ExternalAuth": { "Service": "blue", "AllowedResponseHeaders": ["Upgrade"] } }),
+            "\"upgrade\" for the backend",
+        ),
         ("tcp", json!({ "MaxBodyBytes": 5 }), "MaxBodyBytes"),
         ("tcp", json!({ "ExternalAuth": { "Service": "blue" } }), "ExternalAuth"),
     ] {

@@ -35,6 +35,7 @@ pub(super) fn http_service_decides_each_request(edge: &mut Edge) {
             "user=ada" => {
                 (200, lines(&["x-user: ada", "x-other: 1", "set-cookie: a=1"]), String::new())
             }
+            "user=hop" => (200, lines(&["x-user: hop", "connection: x-user"]), String::new()),
             "user=anonymous" => (200, Vec::new(), String::new()),
             "user=crash" => (500, Vec::new(), "internal detail".to_owned()),
             _ => (302, lines(&["location: /login"]), "sign in".to_owned()),
@@ -43,7 +44,7 @@ pub(super) fn http_service_decides_each_request(edge: &mut Edge) {
     edge.mesh.start_sidecar("login", "login", service.port, 1);
     let settings = json!({
         "Service": "login", "Path": "/check", "AllowedHeaders": ["cookie"],
-        "AllowedResponseHeaders": ["x-user"], "ForwardBodyBytes": 4,
+        "AllowedResponseHeaders": ["x-user"], "ForwardBodyBytes": 6,
     });
     let client = serve_protected(edge, &settings);
     client.wait_for_outcome("GET /private", "302 external_denied");
@@ -54,18 +55,30 @@ pub(super) fn http_service_decides_each_request(edge: &mut Edge) {
         (vec!["/login"], &b"sign in"[..])
     );
     assert_eq!(client.outcome("GET /private", &["cookie: user=crash"]), FAILED);
+    let padded = client.connect().exchange("POST /private", &["cookie: user=ada"], b"1234567");
+    assert_eq!(padded.unwrap().outcome(), "413 bad_request");
+    let post_chunks = |chunks: &[&str]| {
+        let headers = ["cookie: user=ada", "transfer-encoding: chunked"];
+        let mut connection = client.start_request("POST /private", &headers);
+        chunks.iter().for_each(|chunk| connection.send_chunk(chunk));
+        connection.read_message().unwrap().outcome()
+    };
+    assert_eq!(post_chunks(&["123456", "7"]), "413 bad_request");
     assert!(edge.blue.take_requests().is_empty());
+    assert_eq!(post_chunks(&["123", "456", ""]), "blue");
 
     let forged = ["x-user: root", "x_user: root", "x-forwarded-uri: /public", "x-note: 1"];
-    for (cookie, users, cookies) in
-        [("cookie: user=ada", &["ada"][..], "a=1"), ("cookie: user=anonymous", &[], "")]
-    {
+    for (cookie, users, cookies) in [
+        ("cookie: user=ada", &["ada"][..], "a=1"),
+        ("cookie: user=anonymous", &[], ""),
+        ("cookie: user=hop", &[], ""),
+    ] {
         let headers = [&forged[..], &[cookie]].concat();
         let response = client.connect().exchange("POST /private?a=1", &headers, b"123456").unwrap();
         assert_eq!(response.outcome(), "blue");
         assert_eq!(response.header_values("set-cookie").concat(), cookies);
         let (check, request) = (service.take_last_request(), edge.blue.take_last_request());
-        assert_eq!((check.target(), &*check.body), ("/check/private?a=1", &b"1234"[..]));
+        assert_eq!((check.target(), &*check.body), ("/check/private?a=1", &b"123456"[..]));
         let sent = ["x-forwarded-uri", "x-forwarded-method", "x-note"]
             .map(|it| check.header_values(it).concat());
         assert_eq!(sent, ["/private?a=1", "POST", ""]);
@@ -224,6 +237,8 @@ pub(super) fn oauth2_proxy_signs_users_in(edge: &mut Edge) {
     assert_eq!(client.outcome("POST /cart?id=7", &headers), "blue");
     let request = edge.blue.take_last_request();
     assert_eq!(request.header_values("x-auth-request-email"), ["ada@shop.test"]);
+    let unclean = client.send("GET /cart//items?id=7", &headers);
+    assert_eq!(unclean.header_values("location"), ["/cart/items?id=7"]);
     drop(proxy);
     assert_eq!(client.outcome("GET /cart", &headers), FAILED);
 }

@@ -54,6 +54,11 @@ fn gateway_is_ready_only_while_it_can_serve() {
     let certificate = Certificate::issue(&["shop.test"]);
     write_file(&certificate);
     health.wait_until_ready("the health port");
+    for proxy_header in [&b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"[..], b"PROXY UNKNOWN\r\n"] {
+        for port in [health, admin] {
+            Client { proxy_header, ..port }.wait_until_ready("the port behind a PROXY header");
+        }
+    }
     TcpStream::connect(("127.0.0.2", health.port)).expect("the port is open on every address");
     use_certificates(&["unwritten"]);
     assert_closed_for("no listener has a usable certificate");

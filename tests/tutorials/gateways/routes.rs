@@ -62,6 +62,15 @@ pub(super) fn only_the_most_specific_host_is_searched(edge: &mut Edge) {
     }
 }
 
+pub(super) fn exact_hostname_precedes_a_wider_one(edge: &mut Edge) {
+    let client = edge.add_listener(json!({ "Name": "www", "Hostname": "www.shop.test" }));
+    let client = client.with_host("www.shop.test");
+    edge.write_http_route("wide", "www", &["*.shop.test"], &[prefix_rule("/", "blue")]);
+    client.wait_for_outcome("GET /cart", "blue");
+    edge.write_http_route("exact", "www", &["www.shop.test"], &[prefix_rule("/", "green")]);
+    client.wait_for_outcome("GET /cart", "green");
+}
+
 pub(super) fn weights_are_relative(edge: &mut Edge) {
     let services = json!([{ "Name": "blue", "Weight": 3 }, { "Name": "green", "Weight": 1 }]);
     let client = edge.serve("weights", json!({}), &[json!({ "Services": services })]);
@@ -180,4 +189,28 @@ pub(super) fn matching_statuses_are_retried(edge: &mut Edge) {
         // A success resets the failure count of the passive health check.
         assert_eq!(client.outcome("GET /", &[]), "blue");
     }
+}
+
+pub(super) fn reset_of_a_backend_is_not_retried_as_its_status(edge: &mut Edge) {
+    let retry = json!({ "RetryFilter": { "RetryOnStatusCodes": [503] } });
+    let client = edge.serve("resets", json!({}), &[filtered_rule("/", retry)]);
+    client.wait_for_outcome("GET /", "blue");
+    let mut connection = client.start_request("POST /charge", &[INTERCEPT, "content-length: 0"]);
+    // A second attempt would get no response.
+    drop(edge.blue.intercepted_request());
+    assert_eq!(connection.read_message().unwrap().outcome(), "503 upstream_reset");
+}
+
+pub(super) fn rewrite_cannot_name_a_group(edge: &mut Edge) {
+    let write = |path: &str| {
+        let mut with_group = rule("regex", "/old/(.*)", "blue");
+        with_group["Filters"] = json!({ "URLRewrite": { "Path": path } });
+        let route = json!({ "Parents": [{ "Name": "other" }], "Rules": [with_group] });
+        edge.mesh.try_write_entry("http-route", "groups", route)
+    };
+    for (path, is_rejected) in [("/new/$1", true), ("/a$request_uri", true), ("/$metadata", false)]
+    {
+        assert_eq!(write(path).contains("refers to a group or a variable"), is_rejected, "{path}");
+    }
+    edge.mesh.delete_entry("http-route", "groups");
 }

@@ -11,6 +11,7 @@ use crate::rig::{
     application::Application,
     jwt::TokenIssuer,
     mesh::{CALLER, Pair, run_checks},
+    stream::Stream,
 };
 
 #[test]
@@ -32,6 +33,7 @@ fn check_authorization(pair: &Pair) {
             paths_are_normalized_before_the_decision,
             ambiguous_requests_cannot_evade_a_permission,
             intention_change_applies_to_an_open_connection,
+            new_permission_ends_only_its_running_requests,
             jwt_is_required_under_default_allow,
             external_service_authorizes_requests,
         ]
@@ -132,6 +134,14 @@ fn intention_change_applies_to_an_open_connection(pair: &Pair) {
         pair.client.wait_for_outcome("GET /", expected);
         assert_eq!(outcome("GET /"), expected);
     }
+}
+
+fn new_permission_ends_only_its_running_requests(pair: &Pair) {
+    let [denied, mut allowed] =
+        ["/a/../feed", "/news"].map(|path| Stream::start(pair.client, path, &pair.application));
+    deny_path_prefix(pair, "/feed");
+    denied.assert_is_cut_off();
+    allowed.assert_continues();
 }
 
 fn jwt_is_required_under_default_allow(pair: &Pair) {

@@ -37,6 +37,9 @@ pub const SERVICE_PARENTS_LEVEL: u32 = 17;
 pub const POLICIES_LEVEL: u32 = 17;
 /// The feature level from which servers store TLS listeners, CAs, TLS backends and mirrors.
 pub const TLS_LEVEL: u32 = 17;
+/// The feature level from which servers store [`Attachment::wider_hostname`], and the backoff and
+/// the timeout of retries.
+pub const RANKS_AND_BACKOFF_LEVEL: u32 = 18;
 /// Maximum number of listeners of one gateway, including those of its ListenerSets.
 pub const MAX_LISTENERS: usize = 1024;
 /// Added for each route, split and host, which need far more memory than their encoded size.
@@ -204,6 +207,10 @@ pub struct Attachment {
     /// The route's hostnames, intersected with the listener's. Empty for all hosts of the listener.
     #[serde(skip_serializing_if = "is_default")]
     pub hostnames: Vec<String>,
+    /// The route's most specific wildcard that covers the listener's hostname. It ranks the route
+    /// there. Empty if the route has none, or also names that hostname itself.
+    #[serde(skip_serializing_if = "is_default")]
+    pub wider_hostname: String,
     /// Whether the hosts deny all requests, because the gateway has no room for the route's
     /// protected rules. Without `hostnames`, this closes the whole listener.
     #[serde(skip_serializing_if = "is_default")]
@@ -404,8 +411,11 @@ impl RecordUpdate {
         let Self { key, record, .. } = self;
         let has_services = record.as_route().is_some_and(|route| !route.services.is_empty());
         let needs_tls_level = key.kind == RecordKind::TlsRoute || record.needs_tls_level();
-        has_services
-            .then_some(SERVICE_PARENTS_LEVEL)
+        record
+            .as_route()
+            .is_some_and(RouteRecord::has_ranks_or_backoff)
+            .then_some(RANKS_AND_BACKOFF_LEVEL)
+            .or(has_services.then_some(SERVICE_PARENTS_LEVEL))
             .or(record.has_clients().then_some(CLIENTS_LEVEL))
             .or(record.has_policies().then_some(POLICIES_LEVEL))
             .or(needs_tls_level.then_some(TLS_LEVEL))
@@ -430,6 +440,22 @@ impl CertificateRecord {
 impl RouteRecord {
     pub fn has_policies(&self) -> bool {
         self.rules.iter().any(|rule| !rule.policies.is_empty())
+    }
+
+    fn has_ranks_or_backoff(&self) -> bool {
+        let splits = self.rules.iter().flat_map(|rule| &rule.actions.0.splits);
+        let mut retries = splits.flat_map(|split| &split.retry);
+        retries.any(|retry| retry.backoff_ms > 0 || retry.attempt_timeout_ms > 0)
+            || self.attachments.iter().any(|attachment| !attachment.wider_hostname.is_empty())
+    }
+
+    /// Removes the parts that need [`RANKS_AND_BACKOFF_LEVEL`].
+    pub fn remove_ranks_and_backoff(&mut self) {
+        let splits = self.rules.iter_mut().flat_map(|rule| &mut rule.actions.0.splits);
+        for retry in splits.flat_map(|split| &mut split.retry) {
+            (retry.backoff_ms, retry.attempt_timeout_ms) = (0, 0);
+        }
+        self.attachments.iter_mut().for_each(|attachment| attachment.wider_hostname.clear());
     }
 
     /// Estimates how much the route adds to the configuration of `gateway`. Each host has its own

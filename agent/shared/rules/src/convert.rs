@@ -107,7 +107,8 @@ pub fn retry_policy(destination: &RouteDestination) -> Option<v1::RetryPolicy> {
     if conditions.is_empty() && status_codes.is_empty() {
         return None;
     }
-    Some(v1::RetryPolicy { max_retries: destination.num_retries.max(1), conditions, status_codes })
+    let max_retries = destination.num_retries.max(1);
+    Some(v1::RetryPolicy { max_retries, conditions, status_codes, ..v1::RetryPolicy::default() })
 }
 
 /// Converts the hash policies of a load balancer. Returns none unless its policy is hash-based.

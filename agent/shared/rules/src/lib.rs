@@ -8,8 +8,10 @@
 
 #![forbid(unsafe_code)]
 
+pub mod authorization_headers;
 mod condition;
 pub mod convert;
+mod description;
 mod error;
 mod expression;
 mod fields;
@@ -34,6 +36,7 @@ pub use self::{
     convert::{
         hash_policies, header_changes, jwt_requirement, permission, retry_policy, route_match,
     },
+    description::describe_conditions,
     error::InvalidRule,
     expression::limit_regex_memory,
     fields::{cookie, query_parameter},

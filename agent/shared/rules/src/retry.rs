@@ -1,7 +1,12 @@
 //! Decides which responses and failures a route retries. The conditions have Envoy's meanings.
 
+use std::time::Duration;
+
 use http::{HeaderMap, StatusCode};
-use lictor_api::mesh::{REASON_HEADER, v1};
+use lictor_api::{
+    failure::Class,
+    mesh::{REASON_HEADER, v1},
+};
 
 use crate::error::InvalidRule;
 
@@ -9,6 +14,9 @@ use crate::error::InvalidRule;
 const ENVOY_RATE_LIMITED_HEADER: &str = "x-envoy-ratelimited";
 /// The value of [`REASON_HEADER`] in a response of a sidecar's rate limiter.
 const RATE_LIMITED_REASON: &str = "rate_limited";
+/// The longest default pause before the first retry. It doubles with each retry, up to the maximum.
+const FIRST_PAUSE: Duration = Duration::from_millis(25);
+const MAX_PAUSE_FACTOR: u32 = 10;
 
 /// The reason why an attempt got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +38,10 @@ pub struct RetryConditions {
     status_codes: Vec<u16>,
     /// Values of the `grpc-status` header.
     grpc_statuses: Vec<&'static str>,
+    /// Whether a status counts only if the request has not run, or the application has chosen it.
+    needs_own_status: bool,
+    backoff: Duration,
+    attempt_timeout: Duration,
 }
 
 impl RetryConditions {
@@ -38,7 +50,12 @@ impl RetryConditions {
     /// # Errors
     /// A condition is unknown, or a number is not an HTTP status code.
     pub fn compile(policy: &v1::RetryPolicy) -> Result<Self, InvalidRule> {
-        let mut conditions = Self { max_retries: policy.max_retries, ..Self::default() };
+        let mut conditions = Self {
+            max_retries: policy.max_retries,
+            backoff: Duration::from_millis(policy.backoff_ms),
+            attempt_timeout: Duration::from_millis(policy.attempt_timeout_ms),
+            ..Self::default()
+        };
         for name in &policy.conditions {
             conditions.enable(name)?;
         }
@@ -55,6 +72,13 @@ impl RetryConditions {
         conditions.grpc_statuses.sort_unstable();
         conditions.grpc_statuses.dedup();
         Ok(conditions)
+    }
+
+    /// Compiles the policy of a gateway's route. Unless that retries resets, it also ignores the status
+    /// with which a backend's sidecar reports a reset or a timeout.
+    pub(crate) fn for_gateway(policy: &v1::RetryPolicy) -> Result<Self, InvalidRule> {
+        let conditions = Self::compile(policy)?;
+        Ok(Self { needs_own_status: !conditions.on_reset, ..conditions })
     }
 
     fn enable(&mut self, name: &str) -> Result<(), InvalidRule> {
@@ -92,12 +116,31 @@ impl RetryConditions {
         self.max_retries
     }
 
+    pub fn attempt_timeout(&self) -> Option<Duration> {
+        Some(self.attempt_timeout).filter(|timeout| !timeout.is_zero())
+    }
+
+    /// Returns the pause after `retries` earlier retries. `random` is between 0 and 1.
+    pub fn pause(&self, retries: u32, random: f64) -> Duration {
+        let factor = (1 << retries.min(4)).min(MAX_PAUSE_FACTOR);
+        match self.backoff.is_zero() {
+            true => (FIRST_PAUSE * factor).mul_f64(random),
+            false => self.backoff.saturating_mul(factor).mul_f64(1.0 + random / 2.0),
+        }
+    }
+
     /// Returns whether a response with this status and these headers is retried.
     pub fn retries_response(&self, status: StatusCode, headers: &HeaderMap) -> bool {
         if headers.contains_key(ENVOY_RATE_LIMITED_HEADER) {
             return self.on_rate_limit;
         }
         let has_header = |name: &str, value: &str| headers.get(name).is_some_and(|it| it == value);
+        let may_have_run = [Class::UpstreamReset, Class::RequestTimeout];
+        if self.needs_own_status
+            && may_have_run.iter().any(|class| has_header(REASON_HEADER, class.as_str()))
+        {
+            return false;
+        }
         (self.on_server_error && status.is_server_error())
             || self.status_codes.contains(&status.as_u16())
             || self.grpc_statuses.iter().any(|code| has_header("grpc-status", code))
@@ -120,6 +163,7 @@ mod tests {
             max_retries: 2,
             conditions: vec![condition.to_owned()],
             status_codes: status_codes.to_vec(),
+            ..<_>::default()
         })
     }
 
@@ -173,6 +217,15 @@ mod tests {
                 assert_eq!(is_retried, name == other_name, "{name} with {header}");
             }
         }
+    }
+
+    #[test]
+    fn backoff_is_the_shortest_pause_and_grows_to_ten_times_that() {
+        let policy = v1::RetryPolicy { backoff_ms: 100, ..<_>::default() };
+        let conditions = RetryConditions::compile(&policy).unwrap();
+        let pauses = [(0, 0.0), (0, 1.0), (2, 0.0), (99, 0.0)];
+        let millis = pauses.map(|(retries, random)| conditions.pause(retries, random).as_millis());
+        assert_eq!(millis, [100, 150, 400, 1000]);
     }
 
     #[test]

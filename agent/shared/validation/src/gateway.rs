@@ -13,7 +13,7 @@ mod tests;
 mod tls;
 
 use lictor_api::types::config_entry::{AccessRules, JwtRequirement};
-use lictor_rules::gateway::access_policy;
+use lictor_rules::gateway::new_access_policy;
 
 pub use self::certificates::{check_key_pair, is_ca_bundle};
 pub(crate) use self::{
@@ -49,7 +49,7 @@ fn check_access(rules: Option<&AccessRules>, is_tcp: bool) -> Checked {
                        listener's Protocol to http, or remove them";
         return Err(problem.to_owned());
     }
-    access_policy(rules).map(drop).map_err(|error| format!("Access.{error}"))
+    new_access_policy(rules).map(drop).map_err(|error| format!("Access.{error}"))
 }
 
 fn check_jwt(requirement: Option<&JwtRequirement>) -> Checked {

@@ -19,8 +19,9 @@ use lictor_core::state::{
     attached_route::AttachedRecord,
     service_route::{RouteKey, StoredRoute},
 };
+use lictor_rules::gateway::sort_by_precedence;
 
-use crate::gateway::{kubernetes::expand_rules, sort_by_precedence};
+use crate::gateway::kubernetes::expand_rules;
 
 /// The routes of one port for one caller, oldest first. All of them are in one namespace.
 #[derive(Default)]

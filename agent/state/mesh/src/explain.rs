@@ -6,7 +6,6 @@ mod attached;
 mod authorizers;
 mod backend_ports;
 mod caller_mode;
-mod conditions;
 mod decision;
 pub mod gateway_report;
 mod gateway_stage;
@@ -40,12 +39,13 @@ use lictor_core::{
     acl::{Access, Caller, Resource},
     state::{State, WatchSet},
 };
-use lictor_rules::{HeaderEditor, InvalidRule, MatchList, PrefixRewrite, shadowing_route};
+use lictor_rules::{
+    HeaderEditor, InvalidRule, MatchList, PrefixRewrite, describe_conditions, shadowing_route,
+};
 
 use self::{
     attached::explain_attached_routes,
     caller_mode::is_query,
-    conditions::describe_conditions,
     gateway_stage::{ClientRequest, explain_gateway},
     header_changes::change_headers,
     hops::{GatewayPath, PathFinder},

@@ -36,7 +36,6 @@ use self::{builder::RouteBuilder, route_entry::RouteEntry};
 pub(crate) use self::{
     catalog::typical_services,
     guards::{Guards, Refusal, RefusedTargets},
-    host_table::sort_by_precedence,
     model::{Backend, ServiceBackend},
     tls::MESH_CERTIFICATE,
 };

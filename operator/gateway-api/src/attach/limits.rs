@@ -102,7 +102,9 @@ fn json_bound(record: &RouteRecord) -> usize {
         bytes += rule.matches.iter().map(|it| of_message(it.0.encoded_len())).sum::<usize>();
     }
     for attachment in &record.attachments {
-        bytes += of_name(&attachment.gateway) + attachment.listener.len();
+        bytes += of_name(&attachment.gateway)
+            + attachment.listener.len()
+            + attachment.wider_hostname.len();
         bytes += attachment.hostnames.iter().map(|it| it.len() + r#""","#.len()).sum::<usize>();
     }
     bytes += record.services.iter().map(|parent| of_name(&parent.service)).sum::<usize>();

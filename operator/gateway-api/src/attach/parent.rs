@@ -154,7 +154,7 @@ impl Parent<'_> {
             return "the route is accepted, but its listeners do not serve: see the parent's status"
                 .to_owned();
         }
-        match listeners.find_map(|(it, hostnames)| it.older_route(&route.key, hostnames)) {
+        match listeners.find_map(|(it, hostnames)| it.older_route(route, hostnames)) {
             Some(oldest) => format!(
                 "the route is accepted, but the older {} {} gets the connections of a shared \
                  listener or hostname: use another one",

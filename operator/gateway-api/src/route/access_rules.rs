@@ -8,7 +8,7 @@ use lictor_api::{
         gateway_api::{Encoded, PolicyRecord},
     },
 };
-use lictor_rules::gateway::{ALL_HEADERS, access_policy};
+use lictor_rules::gateway::new_access_policy;
 use lictor_validation::quote;
 
 use super::{
@@ -45,7 +45,7 @@ impl AccessRules {
             external_auth: spec.external_auth.as_ref().map(external_auth).transpose()?,
         };
         let policy =
-            access_policy(&rules).map_err(|error| Problem::unsupported(rephrase(&error.0)))?;
+            new_access_policy(&rules).map_err(|error| Problem::unsupported(rephrase(&error.0)))?;
         let is_grpc = policy.authorization.as_ref().is_some_and(|it| it.grpc);
         let authorizer = spec.external_auth.as_ref().map(|it| backend(namespace, &it.backend_ref));
         let jwt = spec.jwt.as_ref().map(jwt_requirement).transpose()?.map(Encoded);
@@ -109,12 +109,8 @@ fn external_auth(spec: &ExternalAuthSpec) -> Result<ExternalAuth, Problem> {
         let message = format!("externalAuth has the protocol {}: set only {name}", spec.protocol);
         return Err(Problem::unsupported(message));
     }
-    let mut settings = own.clone().unwrap_or_default();
+    let settings = own.clone().unwrap_or_default();
     check_fields(name, &settings.unknown)?;
-    // The specification copies all headers unless some are listed.
-    if spec.protocol == "HTTP" && settings.allowed_response_headers.is_empty() {
-        settings.allowed_response_headers.push(ALL_HEADERS.to_owned());
-    }
     Ok(ExternalAuth {
         service: spec.backend_ref.name.clone(),
         protocol: spec.protocol.clone(),

@@ -12,6 +12,8 @@ use crate::{
 
 /// The proxy's longest timeout. It stands for `0s`, because 0 would keep the backend's timeout.
 const DISABLED_TIMEOUT_MS: u64 = 365 * 24 * 3600 * 1000;
+/// The retry conditions under which a backend has not processed the request.
+const UNPROCESSED_CONDITIONS: [&str; 3] = ["connect-failure", "refused-stream", "unavailable"];
 
 /// Returns a route with one split for each backend.
 pub(super) fn convert_actions<M>(spec: &RuleSpec<M>) -> Result<v1::GatewayRoute, Problem> {
@@ -20,11 +22,8 @@ pub(super) fn convert_actions<M>(spec: &RuleSpec<M>) -> Result<v1::GatewayRoute,
     if filters.redirect.is_some() && !spec.backend_refs.is_empty() {
         return Err(incompatible("RequestRedirect and backendRefs exclude each other"));
     }
-    let request_timeout_ms = match &spec.timeouts {
-        Some(timeouts) => total_timeout(timeouts)?,
-        None => 0,
-    };
-    let retry = spec.retry.as_ref().map(retry_policy).transpose()?;
+    let (request_timeout_ms, retry) =
+        timeouts_and_retries(spec.timeouts.as_ref(), spec.retry.as_ref())?;
     let mut splits = Vec::with_capacity(spec.backend_refs.len());
     for backend in &spec.backend_refs {
         let own = split(backend, &filters)?;
@@ -71,29 +70,41 @@ fn split(spec: &BackendSpec, of_rule: &Filters) -> Result<v1::GatewaySplit, Prob
     })
 }
 
-/// The proxy has one timeout for all attempts. It can stand for `backendRequest` only if there is
-/// one attempt.
-fn total_timeout(spec: &Timeouts) -> Result<u64, Problem> {
-    check_fields("timeouts", &spec.unknown)?;
-    let request = parse_millis("timeouts.request", spec.request.as_deref())?;
-    let attempt = parse_millis("timeouts.backendRequest", spec.backend_request.as_deref())?;
-    let timeouts = request.into_iter().chain(attempt);
-    let shortest = timeouts.map(|it| if it == 0 { DISABLED_TIMEOUT_MS } else { it }).min();
-    Ok(shortest.unwrap_or(0))
+/// Returns the timeout of all attempts together, and the retry policy. Without one, the shorter of
+/// the two timeouts applies.
+fn timeouts_and_retries(
+    timeouts: Option<&Timeouts>,
+    retry: Option<&Retry>,
+) -> Result<(u64, Option<v1::RetryPolicy>), Problem> {
+    let (mut request, mut attempt) = (None, None);
+    if let Some(spec) = timeouts {
+        check_fields("timeouts", &spec.unknown)?;
+        request = parse_millis("timeouts.request", spec.request.as_deref())?;
+        attempt = parse_millis("timeouts.backendRequest", spec.backend_request.as_deref())?;
+    }
+    let mut retry = retry.map(retry_policy).transpose()?;
+    if let Some(policy) = retry.as_mut().filter(|policy| policy.max_retries > 0) {
+        policy.attempt_timeout_ms = attempt.take().unwrap_or(0);
+    }
+    let totals = request.into_iter().chain(attempt);
+    let shortest =
+        totals.map(|millis| if millis == 0 { DISABLED_TIMEOUT_MS } else { millis }).min();
+    Ok((shortest.unwrap_or(0), retry))
 }
 
 fn retry_policy(spec: &Retry) -> Result<v1::RetryPolicy, Problem> {
     check_fields("retry", &spec.unknown)?;
     let attempts = spec.attempts.unwrap_or(1);
-    if attempts < 1 {
-        let message = format!("retry.attempts is {attempts}: use at least 1, or remove retry");
+    if attempts < 0 {
+        let message = format!("retry.attempts is {attempts}: use 0 or more");
         return Err(Problem::unsupported(message));
     }
     Ok(v1::RetryPolicy {
         max_retries: saturate(attempts),
-        // The specification asks for retries after connection errors.
-        conditions: vec!["reset".to_owned()],
+        conditions: UNPROCESSED_CONDITIONS.map(str::to_owned).into(),
         status_codes: spec.codes.iter().copied().map(saturate).collect(),
+        backoff_ms: parse_millis("retry.backoff", spec.backoff.as_deref())?.unwrap_or(0),
+        attempt_timeout_ms: 0,
     })
 }
 

@@ -38,6 +38,7 @@ fn a_listener_gets_one_attachment_with_the_shared_hostnames() {
     let attachments = &route_record(&outputs, "pay").unwrap().attachments;
     assert_eq!(attachments.len(), 1);
     assert_eq!(attachments[0].hostnames, ["*.a.test", "x.y.a.test"]);
+    assert_eq!(attachments[0].wider_hostname, "*.test");
     assert_eq!(outputs.route_statuses[&record_key(HttpRoute, "pay")].len(), 2);
     assert_eq!(gateway_status(&outputs, "edge").listeners[0].attached_routes, 1);
 }
@@ -124,4 +125,20 @@ fn the_objects_of_other_controllers_get_no_output() {
     cluster.http_routes.get_mut(&key("pay")).unwrap().status =
         yaml("parents: [{parentRef: {name: edge}, controllerName: lictor.dev/gateway-controller}]");
     assert!(cluster.translate().route_statuses[&record_key(HttpRoute, "pay")].is_empty());
+}
+
+#[test]
+fn a_route_ranks_by_its_most_specific_hostname_once_the_servers_can_store_that() {
+    for (hostnames, has_old_servers, expected) in [
+        ("'*.test', '*.b.test'", false, "*.b.test"),
+        ("'*.b.test', a.b.test", false, ""),
+        ("'*.b.test'", true, ""),
+    ] {
+        let mut cluster =
+            Cluster::with_listeners("{name: http, port: 80, protocol: HTTP, hostname: a.b.test}");
+        cluster.has_old_servers = has_old_servers;
+        cluster.add_web_route(HttpRoute, "pay", &format!("hostnames: [{hostnames}]"));
+        let outputs = cluster.translate();
+        assert_eq!(route_record(&outputs, "pay").unwrap().attachments[0].wider_hostname, expected);
+    }
 }

@@ -126,11 +126,19 @@ fn the_shortest_timeout_applies_and_zero_disables() {
 }
 
 #[test]
-fn retries_cover_status_codes_and_connection_errors() {
-    let rule = convert(HttpRoute, "retry: {codes: [503], attempts: 3}");
-    let conditions = vec!["reset".to_owned()];
-    let expected = v1::RetryPolicy { max_retries: 3, conditions, status_codes: vec![503] };
-    assert_eq!(rule.actions.0.splits[0].retry, Some(expected));
+fn retries_cover_status_codes_and_unprocessed_requests() {
+    let fields = "retry: {codes: [503], attempts: 3, backoff: 1s}, timeouts: {request: 9s, backendRequest: 2s}";
+    let split = convert(HttpRoute, fields).actions.0.splits.remove(0);
+    let expected = v1::RetryPolicy {
+        max_retries: 3,
+        conditions: ["connect-failure", "refused-stream", "unavailable"].map(str::to_owned).into(),
+        status_codes: vec![503],
+        backoff_ms: 1_000,
+        attempt_timeout_ms: 2_000,
+    };
+    assert_eq!((split.retry, split.request_timeout_ms), (Some(expected), 9_000));
+    let split = convert(HttpRoute, "retry: {attempts: 0}").actions.0.splits.remove(0);
+    assert_eq!(split.retry.unwrap().max_retries, 0, "it replaces the retries of a router");
 }
 
 #[test]

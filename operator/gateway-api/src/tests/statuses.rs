@@ -117,3 +117,18 @@ fn objects_of_older_crds_deserialize() {
     let class: GatewayClass = yaml("{metadata: {name: a}, status: {supportedFeatures: [Gateway]}}");
     assert_eq!(class.status.unwrap().supported_features, [json!("Gateway")]);
 }
+
+#[test]
+fn a_warning_disappears_with_its_cause() {
+    let named = "{name: www, port: 80, protocol: HTTP, hostname: www.a.test}";
+    let mut cluster = Cluster::with_listeners(&format!("{HTTP}, {named}"));
+    let mut status = RouteStatus::default();
+    for (hostname, expected) in [("www.a.test", "True"), ("api.a.test", "absent")] {
+        let spec =
+            format!("hostnames: [{hostname}], parentRefs: [{{name: edge, sectionName: http}}]");
+        cluster.add_web_route(HttpRoute, "pay", &spec);
+        cluster.http_routes.get_mut(&key("pay")).unwrap().status = status;
+        status = update_route(&mut cluster, 1).unwrap();
+        assert_condition(&status.parents[0].conditions, "lictor.dev/HostnameTaken", expected);
+    }
+}

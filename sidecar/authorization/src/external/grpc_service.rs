@@ -13,6 +13,7 @@ use http::{
     header, request::Parts,
 };
 use lictor_api::{SpiffeId, mesh::v1};
+use lictor_rules::authorization_headers::is_protected;
 use lictor_sidecar_net::{fetch::Failure, http_client::ReceivedBody};
 use prost::Message;
 
@@ -20,7 +21,7 @@ use super::{
     BodyPrefix, CheckError, Decision, Origin,
     client::ServiceClient,
     final_status,
-    headers::{PARTIAL_BODY, identity_header, is_protected, parse_added_headers},
+    headers::{PARTIAL_BODY, identity_header, parse_added_headers},
     http_service::HeaderNames,
     messages::{
         ADD_IF_ABSENT, Address, AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse,

@@ -2,6 +2,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, request::Parts};
 use lictor_api::mesh::v1;
+use lictor_rules::authorization_headers::is_protected;
 use lictor_sidecar_net::fetch::Failure;
 
 use super::Origin;
@@ -9,25 +10,6 @@ use super::Origin;
 const CLIENT_CERTIFICATE: &str = "x-forwarded-client-cert";
 /// Tells a service whether it received only a part of the body. A client's value is removed.
 pub(super) const PARTIAL_BODY: &str = "x-envoy-auth-partial-body";
-
-/// Returns whether a header is neither copied nor changed on behalf of a service. These headers
-/// control the framing or the connection, or belong to the sidecar.
-pub(super) fn is_protected(name: &HeaderName) -> bool {
-    const PROTECTED: [&str; 11] = [
-        "connection",
-        "content-length",
-        "expect",
-        "host",
-        "keep-alive",
-        "proxy-connection",
-        "te",
-        "trailer",
-        "transfer-encoding",
-        "upgrade",
-        CLIENT_CERTIFICATE,
-    ];
-    PROTECTED.contains(&name.as_str()) || name.as_str().starts_with("x-lictor-")
-}
 
 /// Returns the `x-forwarded-client-cert` header for a service. Policies often read the caller's
 /// identity from this header, so it is built from the verified certificate and never copied.

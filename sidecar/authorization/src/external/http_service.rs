@@ -9,7 +9,10 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header, request::Parts,
 };
 use lictor_api::mesh::v1;
-use lictor_rules::TextMatcher;
+use lictor_rules::{
+    TextMatcher,
+    authorization_headers::{CERTIFICATE_HEADERS, is_protected, may_reach_backend},
+};
 use lictor_sidecar_net::{
     fetch::Failure,
     http_client::{ClientError, ReceivedBody},
@@ -18,14 +21,12 @@ use lictor_sidecar_net::{
 use super::{
     BodyPrefix, CheckError, Decision, Origin,
     client::ServiceClient,
-    headers::{
-        PARTIAL_BODY, add_forwarded_headers, identity_header, is_protected, parse_added_headers,
-    },
+    headers::{PARTIAL_BODY, add_forwarded_headers, identity_header, parse_added_headers},
 };
 use crate::{connector::Connector, jwt::is_same_cgi_name};
 
 /// The response header in which a service lists request headers to remove, separated by commas.
-const HEADERS_TO_REMOVE: &str = "x-envoy-auth-headers-to-remove";
+const HEADERS_TO_REMOVE: HeaderName = HeaderName::from_static("x-envoy-auth-headers-to-remove");
 
 pub(super) struct HttpService {
     client: ServiceClient,
@@ -79,7 +80,11 @@ impl HttpService {
         let response = self.client.send(|| self.check_request(origin, request, body)).await?;
         let status = response.status();
         if status != StatusCode::OK && (200..500).contains(&status.as_u16()) {
-            return Ok(Decision::Deny(self.denial(response)));
+            let mut denial = self.denial(response);
+            if request.uri.path().contains("//") {
+                self.remove_prefix_from_redirect(&mut denial);
+            }
+            return Ok(Decision::Deny(denial));
         }
         let (mut head, received) = response.into_parts();
         if let Some(error @ ClientError::TooLarge(_)) = received.error {
@@ -90,7 +95,11 @@ impl HttpService {
         }
         let added = select_headers(&head.headers, |it| self.client_headers_on_success.contains(it));
         if origin.ids.is_none() {
-            head.headers = select_headers(&head.headers, |name| !describes_response(name));
+            head.headers = select_headers(&head.headers, |name| {
+                may_reach_backend(name)
+                    && !list_items(&head.headers, header::CONNECTION).any(|own| own == name)
+                    && (!describes_response(name) || self.named_upstream_headers.contains(name))
+            });
             self.remove_forged_headers(&head.headers, &mut request.headers);
         }
         self.change_request_headers(&head.headers, &mut request.headers);
@@ -126,7 +135,17 @@ impl HttpService {
                 headers.insert(name, identity);
             }
             Some(_) => {}
-            None => add_forwarded_headers(request, &mut headers)?,
+            None => {
+                add_forwarded_headers(request, &mut headers)?;
+                // The gateway has removed the client's own values.
+                for name in
+                    CERTIFICATE_HEADERS.iter().filter(|name| self.allowed_headers.contains(name))
+                {
+                    headers.extend(
+                        request.headers.get(name).map(|value| (name.clone(), value.clone())),
+                    );
+                }
+            }
         }
         headers.remove(PARTIAL_BODY);
         if let Some(body) = body {
@@ -154,13 +173,24 @@ impl HttpService {
         for (name, value) in &appended {
             headers.append(name.clone(), value.clone());
         }
-        let lists = from_service.get_all(HEADERS_TO_REMOVE);
-        for name in lists.iter().flat_map(|list| list.as_bytes().split(|byte| *byte == b',')) {
-            if let Ok(name) = HeaderName::from_bytes(name.trim_ascii())
-                && !is_protected(&name)
-            {
-                headers.remove(name);
-            }
+        for name in list_items(from_service, HEADERS_TO_REMOVE).filter(|name| !is_protected(name)) {
+            headers.remove(name);
+        }
+    }
+
+    /// Go's servers redirect a path with `//` to its clean form. That includes the path prefix, which
+    /// means nothing to the client.
+    fn remove_prefix_from_redirect(&self, denial: &mut Response<Bytes>) {
+        let is_cleanup = matches!(denial.status().as_u16(), 301 | 307 | 308);
+        // A browser reads a location that starts with `//` or `/\` as the name of another host.
+        if let Some(location) =
+            denial.headers_mut().get_mut(header::LOCATION).filter(|_| is_cleanup)
+            && let Some(path @ [b'/', rest @ ..]) =
+                location.as_bytes().strip_prefix(self.path_prefix.as_bytes())
+            && !matches!(rest, [b'/' | b'\\' | b'\t', ..])
+            && let Ok(path) = HeaderValue::from_bytes(path)
+        {
+            *location = path;
         }
     }
 
@@ -202,7 +232,14 @@ fn whole_name(pattern: &v1::TextMatch) -> Option<HeaderName> {
     }
 }
 
-/// On a request, these headers would misdescribe the client's body.
+/// Returns the header names that the header `list` has, separated by commas.
+fn list_items(headers: &HeaderMap, list: HeaderName) -> impl Iterator<Item = HeaderName> {
+    let values = headers.get_all(list).into_iter();
+    let items = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    items.filter_map(|item| HeaderName::from_bytes(item.trim_ascii()).ok())
+}
+
+/// On a request, these headers would misdescribe the client's body, so `*` does not include them.
 fn describes_response(name: &HeaderName) -> bool {
     name.as_str().starts_with("content-") || name == header::SET_COOKIE
 }

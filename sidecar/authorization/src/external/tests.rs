@@ -11,6 +11,7 @@ use tokio::{
 };
 
 use super::{
+    ExternalServices, Origin,
     grpc_service::encode_frame,
     headers::PARTIAL_BODY,
     messages::{
@@ -19,7 +20,7 @@ use super::{
     },
 };
 use crate::{
-    BodySource, Refusal,
+    BodySource, Connector, Refusal,
     testing::{
         MockServer, NO_BODY, TestAuthorizer, TestBody, allow_all, authorize, authorizer, caller,
         prefix_match, request, response,
@@ -51,6 +52,25 @@ fn first_attributes(server: &MockServer) -> AttributeContext {
     let call = server.requests().remove(0);
     assert_eq!(call.uri().path(), "/envoy.service.auth.v3.Authorization/Check");
     CheckRequest::decode(&call.body()[5..]).unwrap().attributes.unwrap()
+}
+
+#[tokio::test]
+async fn gateway_sends_the_listed_certificate_headers() {
+    let server = MockServer::start(None).await;
+    server.respond_with(response(200, &[], "ok"));
+    let allowed_headers = vec![prefix_match("x-lictor-")];
+    let settings = v1::ExternalAuthorization { allowed_headers, ..http_service(server.address) };
+    let connector = Connector::new(<_>::default(), <_>::default());
+    let services = ExternalServices::new(&[settings], None, &connector);
+    let names = ["x-lictor-client-cert", "x-forwarded-client-cert", "x-lictor-peer"];
+    let (mut head, ()) = http::Request::new(()).into_parts();
+    head.headers.extend(
+        names.map(|name| (name.parse::<http::HeaderName>().unwrap(), http::HeaderValue::from(1))),
+    );
+    let origin = Origin::of_client(server.address, server.address);
+    services.check_request(origin, &mut head, &NO_BODY).await.unwrap();
+    let received = server.requests().remove(0);
+    assert_eq!(names.map(|name| received.headers().contains_key(name)), [true, false, false]);
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use tokio::{io::AsyncReadExt as _, net::TcpStream};
 
 /// The length of `PROXY UNKNOWN\r\n`. No header is shorter.
 const MIN_HEADER_BYTES: usize = 15;
+const TEXT_PREFIX: &[u8] = b"PROXY ";
 const MAX_TEXT_HEADER_BYTES: usize = 107;
 /// The part of a binary header that ends with the length of the rest.
 const BINARY_START_BYTES: usize = 16;
@@ -72,7 +73,7 @@ pub async fn read(stream: &mut TcpStream) -> io::Result<Option<Addresses>> {
         return parse(&header);
     }
     while !header.ends_with(b"\n") {
-        if !header.starts_with(b"PROXY ") || header.len() >= MAX_TEXT_HEADER_BYTES {
+        if !header.starts_with(TEXT_PREFIX) || header.len() >= MAX_TEXT_HEADER_BYTES {
             return Err(invalid());
         }
         let mut ahead = [0; MAX_TEXT_HEADER_BYTES];
@@ -84,6 +85,21 @@ pub async fn read(stream: &mut TcpStream) -> io::Result<Option<Addresses>> {
         read_until_length(stream, &mut header, length).await?;
     }
     parse(&header)
+}
+
+/// Discards the header if the connection has one. Some load balancers also send it in their health
+/// checks, on whichever port.
+pub async fn skip_if_present(stream: &mut TcpStream) -> io::Result<()> {
+    let mut start = [0; TEXT_PREFIX.len()];
+    let length = stream.peek(&mut start).await?;
+    if length > 0
+        && [TEXT_PREFIX, v2::PROTOCOL_PREFIX]
+            .iter()
+            .any(|prefix| prefix.starts_with(&start[..length]))
+    {
+        Box::pin(read(stream)).await?;
+    }
+    Ok(())
 }
 
 async fn read_until_length(

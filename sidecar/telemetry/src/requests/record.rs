@@ -318,8 +318,10 @@ impl Drop for RequestRecord {
             Some(route) => route.record(sample),
             None => RouteMetrics::new(side, service, NO_ROUTE, NO_ROUTE).record(sample),
         }
-        // A body without a length exceeds a gateway's limit only after the call has begun.
-        if self.is_call && outcome.cause != FailureCause::BodyTooLarge {
+        // These access rules of a gateway can also deny a call that has begun.
+        let is_excluded =
+            outcome.cause == FailureCause::BodyTooLarge || outcome.class == Class::AddressDenied;
+        if self.is_call && !is_excluded {
             self.count_call(sample, failure, now);
         }
         let address = match side {

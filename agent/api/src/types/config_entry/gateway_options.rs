@@ -91,7 +91,7 @@ records! {
         "AllowedHeaders" => allowed_headers: Vec<String>,
         /// For HTTP, the headers of the service's response that the backend receives.
         "AllowedResponseHeaders" => allowed_response_headers: Vec<String>,
-        /// The number of bytes from the start of the body that the service receives.
+        /// If not 0, the service receives the body, and a longer one gets status 413.
         "ForwardBodyBytes" => forward_body_bytes: u32,
     }
 

@@ -13,7 +13,7 @@ use lictor_api::{
 };
 
 use super::{convert::timeout_millis, networks::NetworkFilter, path_change::has_dot_segment};
-use crate::error::InvalidRule;
+use crate::{authorization_headers::check_listed_headers, error::InvalidRule};
 
 const DEFAULT_PERIOD: Duration = Duration::from_secs(1);
 const MAX_PERIOD: Duration = Duration::from_secs(24 * 3600);
@@ -23,7 +23,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_HEADERS: usize = 64;
 const MAX_PATH_BYTES: usize = 1024;
 /// In a list of headers, stands for all headers.
-pub const ALL_HEADERS: &str = "*";
+const ALL_HEADERS: &str = "*";
 
 /// Returns a policy without an ID and a backend. The `address` of its authorization is the service's
 /// name as it is written.
@@ -46,6 +46,15 @@ pub fn access_policy(rules: &AccessRules) -> Result<v1::AccessPolicy, InvalidRul
     Ok(policy)
 }
 
+/// Like [`access_policy`], but also rejects the settings that would have no effect.
+///
+/// # Errors
+/// The first invalid field. The message starts with its path.
+pub fn new_access_policy(rules: &AccessRules) -> Result<v1::AccessPolicy, InvalidRule> {
+    rules.external_auth.iter().try_for_each(check_listed_headers)?;
+    access_policy(rules)
+}
+
 /// Returns each rule of a policy in words, with its effect.
 pub fn describe_policy(policy: &v1::AccessPolicy, is_http: bool) -> Vec<String> {
     let effect =
@@ -63,7 +72,10 @@ pub fn describe_policy(policy: &v1::AccessPolicy, is_http: bool) -> Vec<String> 
         let unit = if is_http { "requests" } else { "connections" };
         format!("a client above {} {unit} per {period} {} (rate_limited)", it.requests, effect(429))
     });
-    let body = Some(policy.max_body_bytes).filter(|bytes| is_http && *bytes > 0);
+    let forwarded = policy.authorization.as_ref().and_then(|service| service.request_body);
+    let limits =
+        forwarded.map(|body| body.max_bytes.into()).into_iter().chain([policy.max_body_bytes]);
+    let body = limits.filter(|bytes| is_http && *bytes > 0).min();
     let body = body.map(|bytes| format!("a body above {bytes} bytes gets 413 (bad_request)"));
     let service = policy.authorization.as_ref().map(|it| {
         format!("{} decides each request, and its failures cause 503 (external_denied)", it.address)
@@ -123,7 +135,8 @@ fn authorization(service: &ExternalAuth) -> Result<v1::ExternalAuthorization, In
         )));
     }
     let timeout = millis("ExternalAuth.Timeout", service.timeout, DEFAULT_TIMEOUT, MAX_TIMEOUT)?;
-    let body = v1::AuthorizationBody { max_bytes, allow_partial: true, pack_as_bytes: false };
+    // With a partial body, a client could hide its request behind padding.
+    let body = v1::AuthorizationBody { max_bytes, allow_partial: false, pack_as_bytes: false };
     Ok(v1::ExternalAuthorization {
         address: service.service.clone(),
         grpc,

@@ -66,6 +66,26 @@ impl PathChange {
     }
 }
 
+/// Rejects the references to groups and variables that nginx and other proxies substitute. Other
+/// uses of `$`, such as OData's `/$metadata`, are valid.
+pub(super) fn check_is_literal(change: &v1::PathChange) -> Result<(), InvalidRule> {
+    const VARIABLES: [&str; 6] = ["args", "host", "is_args", "query_string", "request_uri", "uri"];
+    let replacement = &change.replacement;
+    let is_reference = |(at, sign): (usize, &str)| {
+        let rest = &replacement[at + sign.len()..];
+        let mut words = rest.split(|next: char| !next.is_ascii_alphabetic() && next != '_');
+        rest.starts_with(|next: char| next.is_ascii_digit() || next == '{')
+            || sign == "$" && words.next().is_some_and(|word| VARIABLES.contains(&word))
+    };
+    if replacement.match_indices(['$', '\\']).any(is_reference) {
+        return Err(InvalidRule(format!(
+            "Path {replacement:?} refers to a group or a variable, but it is used as it is: match \
+             a prefix and replace only that, or write a literal $ as %24"
+        )));
+    }
+    Ok(())
+}
+
 /// Returns whether a backend could resolve a part of a normalized path as `.` or `..`.
 ///
 /// A rewrite can create such a segment: replacing `/public` with `/static/` turns `/public../admin`

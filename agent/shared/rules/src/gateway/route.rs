@@ -9,7 +9,7 @@ use super::{
     cors::{Cors, check_credentials},
     hosts::is_authority,
     matches::RouteMatches,
-    path_change::PathChange,
+    path_change::{PathChange, check_is_literal},
     redirect::Redirect,
 };
 use crate::{
@@ -80,6 +80,9 @@ pub fn check_route(route: &v1::GatewayRoute) -> Result<(), InvalidRule> {
 /// The first invalid condition or action.
 pub fn check_usable_route(route: &v1::GatewayRoute) -> Result<(), InvalidRule> {
     RouteMatches::compile([route])?.conditions().check_paths(PathForm::Normalized)?;
+    let rewrites = route.splits.iter().map(|split| &split.path);
+    let changes = rewrites.chain(route.redirect.iter().map(|redirect| &redirect.path));
+    changes.flatten().try_for_each(check_is_literal)?;
     Route::compile(route).map(drop)
 }
 
@@ -182,7 +185,12 @@ impl Split {
             host,
             request_timeout: timeout(split.request_timeout_ms),
             idle_timeout: timeout(split.idle_timeout_ms),
-            retry: split.retry.as_ref().map(RetryConditions::compile).transpose()?.map(Box::new),
+            retry: split
+                .retry
+                .as_ref()
+                .map(RetryConditions::for_gateway)
+                .transpose()?
+                .map(Box::new),
             request_headers: compile_editors(&split.request_headers)?,
             response_headers: compile_editors(&split.response_headers)?,
             mirrors: split.mirrors.iter().map(Mirror::compile).collect(),

@@ -10,9 +10,8 @@ use lictor_api::{
     },
 };
 use lictor_core::state::{ConfigEntries, State};
-use lictor_rules::NormalizationError;
+use lictor_rules::{NormalizationError, describe_conditions};
 
-use super::conditions::describe_conditions;
 use crate::intention::{
     IntentionRef, RequestDecision, compile_request_rules, decide_request, find_enforced_intention,
 };

@@ -24,9 +24,8 @@ use lictor_core::{
     acl::{Access, Caller},
     state::{State, WatchSet},
 };
-use lictor_rules::gateway::describe_policy;
+use lictor_rules::{describe_conditions, gateway::describe_policy};
 
-use super::conditions::describe_conditions;
 use crate::{
     chain::{is_http, protocol},
     gateway::{self, GatewayRoutes, Guards, RefusedTargets},

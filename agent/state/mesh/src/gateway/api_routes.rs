@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use lictor_api::types::config_entry::{ApiGateway, HttpRoute, HttpRouteRule, TcpRoute};
-use lictor_rules::gateway::HostPattern;
+use lictor_rules::gateway::{HostPattern, HostRank};
 
 use super::{
     api_listeners::Listeners,
@@ -19,8 +19,9 @@ use super::{
 /// The reasons why routes are not bound, by protocol, route name and position in `Parents`.
 pub(super) type Rejections<'a> = BTreeMap<(&'static str, &'a str, usize), String>;
 
-/// The position of a listener and one of its hosts. `None` stands for all of its hosts.
-type Placement = (usize, Option<String>);
+/// The position of a listener, one of its hosts, and the route's rank there. `None` stands for all
+/// of its hosts.
+type Placement = (usize, Option<String>, HostRank);
 
 /// `routes` are those that name the gateway as a parent, sorted by name.
 pub(super) fn compile<'a>(
@@ -71,8 +72,9 @@ impl<'a> Binder<'a, '_> {
                 Err(reason) => self.reject(entry, position, reason),
             }
         }
-        placements.sort_unstable();
-        placements.dedup();
+        // Each host keeps its highest rank.
+        placements.sort_unstable_by(|one, other| other.cmp(one));
+        placements.dedup_by(|one, other| (one.0, &one.1) == (other.0, &other.1));
         if exceeds_limit || !placements.is_empty() && !self.add_rules(route, placements) {
             self.reject_oversized(route);
         }
@@ -106,7 +108,12 @@ impl<'a> Binder<'a, '_> {
     ) -> Result<Option<Vec<Placement>>, String> {
         let selected = self.listeners.select(section, "http")?;
         if route.hostnames.is_empty() {
-            return Ok(Some(selected.into_iter().map(|position| (position, None)).collect()));
+            return Ok(Some(
+                selected
+                    .into_iter()
+                    .map(|position| (position, None, HostRank::Inherited))
+                    .collect(),
+            ));
         }
         if selected.len() * route.hostnames.len() > MAX_BYTES / OVERHEAD_BYTES {
             return Ok(None);
@@ -117,9 +124,13 @@ impl<'a> Binder<'a, '_> {
             for &position in &selected {
                 let of_listener = &self.listeners.all[position].host;
                 if self.listeners.owns(position, host) {
-                    placements.push((position, Some(host.to_ascii_lowercase())));
+                    placements.push((position, Some(host.to_ascii_lowercase()), HostRank::Named));
                 } else if pattern.matches(of_listener) {
-                    placements.push((position, Some(of_listener.clone())));
+                    placements.push((
+                        position,
+                        Some(of_listener.clone()),
+                        HostRank::Wider(host.len()),
+                    ));
                 }
             }
         }
@@ -139,7 +150,7 @@ impl<'a> Binder<'a, '_> {
         let of_backends = services.map(|service| backend_bytes(&service.name));
         let of_hosts = placements
             .iter()
-            .map(|(position, host)| self.tables[*position].added_bytes(host.as_deref(), size));
+            .map(|(position, host, _)| self.tables[*position].added_bytes(host.as_deref(), size));
         let bytes = of_backends.chain(of_hosts).fold(0, usize::saturating_add);
         if !self.builder.reserve(bytes) {
             return false;
@@ -153,8 +164,8 @@ impl<'a> Binder<'a, '_> {
             self.builder.set_backend(split, backend);
         }
         let rules: Vec<_> = rules.into_iter().map(Rc::new).collect();
-        for (position, host) in placements {
-            self.tables[position].add(host, &rules, size);
+        for (position, host, rank) in placements {
+            self.tables[position].add((host, rank), &rules, size);
         }
         true
     }

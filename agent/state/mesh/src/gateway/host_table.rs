@@ -1,8 +1,9 @@
 //! Arranges the routes of one API gateway listener into virtual hosts.
 
-use std::{borrow::Borrow, cmp::Reverse, collections::BTreeMap, rc::Rc};
+use std::{collections::BTreeMap, rc::Rc};
 
-use lictor_api::mesh::v1::{self, text_match::Comparison};
+use lictor_api::mesh::v1;
+use lictor_rules::gateway::{HostRank, sort_by_precedence, sort_by_rank};
 use prost::Message as _;
 
 use super::{
@@ -26,7 +27,7 @@ pub(super) struct HostTable {
     pub(super) is_closed: bool,
     port: u32,
     own_host: String,
-    own_routes: Vec<SharedRoute>,
+    own_routes: Vec<(HostRank, SharedRoute)>,
     /// The hosts that are more specific than the listener's.
     specific_hosts: BTreeMap<String, Vec<SharedRoute>>,
     /// The routes without `Hostnames`. They are also in `own_routes`.
@@ -65,14 +66,19 @@ impl HostTable {
     }
 
     /// Adds routes to one host, or to all hosts of the listener if `host` is `None`.
-    pub(super) fn add(&mut self, host: Option<String>, routes: &[SharedRoute], size: RouteSize) {
+    pub(super) fn add(
+        &mut self,
+        (host, rank): (Option<String>, HostRank),
+        routes: &[SharedRoute],
+        size: RouteSize,
+    ) {
         if host.is_none() {
             self.fallback_routes.extend_from_slice(routes);
             self.fallback_bytes += self.bytes_with_guards(size);
         }
         match host.filter(|host| *host != self.own_host) {
             Some(host) => self.specific_hosts.entry(host).or_default().extend_from_slice(routes),
-            None => self.own_routes.extend_from_slice(routes),
+            None => self.own_routes.extend(routes.iter().map(|route| (rank, Rc::clone(route)))),
         }
     }
 
@@ -82,13 +88,7 @@ impl HostTable {
             self.own_routes.clear();
         }
         let Self {
-            port,
-            override_jwt,
-            default_jwt,
-            policy,
-            mut fallback_routes,
-            mut own_routes,
-            ..
+            port, override_jwt, default_jwt, policy, mut fallback_routes, own_routes, ..
         } = self;
         let with_guards = |route: SharedRoute| {
             let mut route = Rc::unwrap_or_clone(route);
@@ -117,8 +117,7 @@ impl HostTable {
         drop(fallback_routes);
         // An empty virtual host keeps its requests away from a wildcard listener on the same port.
         if !own_routes.is_empty() || self.own_host != ANY_HOST {
-            sort_by_precedence(&mut own_routes);
-            virtual_hosts.push(virtual_host(self.own_host, own_routes));
+            virtual_hosts.push(virtual_host(self.own_host, sort_by_rank(own_routes)));
         }
     }
 
@@ -127,24 +126,4 @@ impl HostTable {
         let of_jwt: usize = requirements.map(|it| it.encoded_len()).sum();
         size.bytes + size.count * (of_jwt + self.policy.as_ref().map_or(0, String::len))
     }
-}
-
-/// Puts exact paths first. Then prefers a longer path, a method, more headers and more query
-/// parameters, in this order. Equal routes keep their order.
-pub(crate) fn sort_by_precedence(routes: &mut [impl Borrow<v1::GatewayRoute>]) {
-    let any_request = v1::HttpMatch::default();
-    routes.sort_by_cached_key(|route| {
-        let conditions = route.borrow().r#match.as_ref().unwrap_or(&any_request);
-        let path = match conditions.path.as_ref().and_then(|path| path.comparison.as_ref()) {
-            Some(Comparison::Exact(path)) => (true, path.len()),
-            // A gRPC method of any service ranks below every service.
-            Some(Comparison::Suffix(_)) => (false, "/".len() + 1),
-            Some(
-                Comparison::Prefix(path) | Comparison::Contains(path) | Comparison::Regex(path),
-            ) => (false, path.len()),
-            None => (false, "/".len()),
-        };
-        let v1::HttpMatch { methods, headers, query_parameters, .. } = conditions;
-        Reverse((path, !methods.is_empty(), headers.len(), query_parameters.len()))
-    });
 }

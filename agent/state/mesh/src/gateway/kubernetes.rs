@@ -251,7 +251,11 @@ impl<'a> Compiler<'a> {
         }
         match protocol {
             ListenerProtocol::Tcp => listener.tcp_route = rules.first().cloned(),
-            _ => hosts.into_iter().for_each(|host| listener.hosts.add(host, &rules)),
+            _ => {
+                for host in hosts {
+                    listener.hosts.add(host, &attachment.wider_hostname, &rules);
+                }
+            }
         }
     }
 

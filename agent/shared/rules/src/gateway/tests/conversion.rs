@@ -78,7 +78,12 @@ fn filters_of_a_service_replace_those_of_the_rule_except_headers() {
         host: "rule.test".to_owned(),
         request_timeout_ms: 2000,
         idle_timeout_ms: 1000,
-        retry: Some(v1::RetryPolicy { max_retries: 3, conditions, status_codes: Vec::new() }),
+        retry: Some(v1::RetryPolicy {
+            max_retries: 3,
+            conditions,
+            status_codes: Vec::new(),
+            ..<_>::default()
+        }),
         ..split("old", 1, "/v1")
     };
     let new = v1::GatewaySplit {

@@ -66,7 +66,7 @@ fn route(name: &str, host: &str, prefix: &str, service: &str) -> RecordUpdate {
         gateway: object("edge"),
         listener: listener.to_owned(),
         hostnames: Vec::from_iter((!is_tcp).then(|| host.to_owned())),
-        is_closed: false,
+        ..Attachment::default()
     };
     let record = RouteRecord {
         services: Vec::new(),

@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_api::{mesh::v1, types::gateway_api::ListenerRecord};
+use lictor_rules::gateway::{HostRank, sort_by_rank};
 
-use crate::gateway::{api_listeners::ANY_HOST, host_table::sort_by_precedence};
+use crate::gateway::api_listeners::ANY_HOST;
 
 pub(super) struct ListenerHosts {
     port: u32,
     own_host: String,
     /// By host, in the order in which they were added.
-    routes: BTreeMap<String, Vec<v1::GatewayRoute>>,
+    routes: BTreeMap<String, Vec<(HostRank, v1::GatewayRoute)>>,
     /// The hosts that deny all requests. `None` stands for all hosts of the listener.
     closed: BTreeSet<Option<String>>,
 }
@@ -38,15 +39,23 @@ impl ListenerHosts {
         &self.own_host
     }
 
-    /// Adds routes to one host, or to all hosts of the listener if `host` is `None`.
-    pub(super) fn add(&mut self, host: Option<&str>, added: &[v1::GatewayRoute]) {
+    /// Adds routes to one host, or to all hosts of the listener if `host` is `None`. `wider` is the
+    /// `wider_hostname` of their attachment.
+    pub(super) fn add(&mut self, host: Option<&str>, wider: &str, added: &[v1::GatewayRoute]) {
+        let rank = match host {
+            None => HostRank::Inherited,
+            Some(host) if host == self.own_host && !wider.is_empty() => {
+                HostRank::Wider(wider.len())
+            }
+            Some(_) => HostRank::Named,
+        };
         let routes = self.routes.entry(host.unwrap_or(&self.own_host).to_owned()).or_default();
         for mut route in added.iter().cloned() {
             let keeps_port = |it: &&mut v1::Redirect| it.port == 0 && it.scheme.is_empty();
             if let Some(redirect) = route.redirect.as_mut().filter(keeps_port) {
                 redirect.port = self.port;
             }
-            routes.push(route);
+            routes.push((rank, route));
         }
     }
 
@@ -66,14 +75,14 @@ impl ListenerHosts {
         for host in std::mem::take(&mut self.closed) {
             // A route without splits fails every request.
             let host = host.unwrap_or_else(|| self.own_host.clone());
-            self.routes.insert(host, vec![v1::GatewayRoute::default()]);
+            self.routes.insert(host, vec![(HostRank::Named, v1::GatewayRoute::default())]);
         }
         let port = self.port;
         let id = move |host: &str| format!("{port}/{host}");
         let fallback = |host: &String| self.find_fallback(host).map(id).unwrap_or_default();
         let fallbacks = Vec::from_iter(self.routes.keys().map(fallback));
-        self.routes.into_iter().zip(fallbacks).map(move |((host, mut routes), fallback)| {
-            sort_by_precedence(&mut routes);
+        self.routes.into_iter().zip(fallbacks).map(move |((host, routes), fallback)| {
+            let routes = sort_by_rank(routes);
             let (id, hosts) = (id(&host), vec![host]);
             v1::VirtualHost { id, port, hosts, routes, fallback, ..<_>::default() }
         })

@@ -48,7 +48,7 @@ fn route_hosts_are_intersected_with_those_of_the_listener() {
         "80/*.test: wide/1",
         "80/eu.shop.test: eu/1",
         "81/eu.shop.test: eu/1 fallback/1",
-        "81/*.shop.test: fallback/1 wide/1",
+        "81/*.shop.test: wide/1 fallback/1",
         "82/bank.test: wide/1",
     ];
     assert_eq!(describe_hosts(&state), expected);

@@ -82,7 +82,7 @@ fn route(name: &str, listener: &str, hostnames: &[&str], prefix: &str) -> RouteR
             gateway: in_shop("edge"),
             listener: listener.to_owned(),
             hostnames: hostnames.iter().map(|it| (*it).to_owned()).collect(),
-            is_closed: false,
+            ..Attachment::default()
         }],
         rules: vec![RouteRule {
             matches: Vec::from_iter(conditions),

@@ -9,7 +9,7 @@ const MAX_DESCRIPTION_BYTES: usize = 300;
 
 /// Returns a phrase such as `path starts with "/admin" and method is GET or POST`. The phrase is
 /// empty if every request matches.
-pub(super) fn describe_conditions(conditions: Option<&v1::HttpMatch>) -> String {
+pub fn describe_conditions(conditions: Option<&v1::HttpMatch>) -> String {
     let Some(conditions) = conditions else { return String::new() };
     let path = conditions.path.iter().map(|path| format!("path {}", describe_text(path, false)));
     let methods = (!conditions.methods.is_empty())
