@@ -92,8 +92,11 @@ impl Failures {
 
 /// Returns the commands that must agree after the change from `before` to `model`.
 pub(super) fn commands(before: &Model, model: &Model, rng: &mut StdRng) -> Vec<Command> {
-    let flows =
-        Flow::all().into_iter().filter(|it| it.is_admin || it.style == Style::NewConnections);
+    let flows = Flow::all().into_iter().filter(|flow| match flow.style {
+        Style::NewConnections => true,
+        Style::PooledConnection => flow.is_admin,
+        Style::LongStream => false,
+    });
     let changed =
         flows.clone().filter(|it| least_verdict(before, *it) != least_verdict(model, *it));
     let explained = changed.sample(rng, EXPLAINED_CHANGES).into_iter().chain(flows.choose(rng));

@@ -34,8 +34,11 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny for `feed` must hold until the end.
-pub(super) const ROUTINE_WORK: [Operation; 56] = [
+pub(super) const ROUTINE_WORK: [Operation; 59] = [
     SetEdgeRules(Service::Db, Some(EdgeRules::Exclude)),
+    SetEdgeRules(Service::Api, Some(EdgeRules::ExcludeFromAdmin)),
+    SetIntention(Source::Caller(Caller::Web), Service::Api, Some(Access::DenyAdmin)),
+    SetIntention(Source::Caller(Caller::Web), Service::Api, None),
     SetEdgeRules(Service::Api, Some(EdgeRules::Exclude)),
     SetEdgeRules(Service::Api, Some(EdgeRules::ExcludeFromAdmin)),
     SetEdgeRules(Service::Db, Some(EdgeRules::Admit)),

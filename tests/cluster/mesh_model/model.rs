@@ -257,9 +257,11 @@ impl Model {
 
     /// Returns whether an open stream has lost its permission. Health and routes do not end it.
     pub(super) fn revokes_stream(&self, flow: Flow, instance: Instance) -> bool {
-        !self.allows(flow, instance.dc())
-            // A running HTTP request has already passed the gateway's rules.
-            || flow.service.protocol() == Protocol::Tcp && self.excludes_client(flow)
+        // Envoy applies permissions only when a request begins.
+        !self.allows(
+            Flow { is_admin: flow.is_admin && !instance.has_envoy(), ..flow },
+            instance.dc(),
+        ) || self.excludes_client(flow)
             || !self.is_in_mesh(instance)
             || self.is_revoked(Part::Sidecar(instance))
     }

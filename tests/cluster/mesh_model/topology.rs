@@ -265,6 +265,7 @@ impl Flow {
                 // A pooled TCP connection is a long stream.
                 if service.protocol() != Protocol::Tcp {
                     flows.extend([false, true].map(|it| flow(Style::PooledConnection, it)));
+                    flows.push(flow(Style::LongStream, true));
                 }
             }
         }
@@ -279,6 +280,7 @@ impl Flow {
 
     pub(super) fn path(self) -> &'static str {
         match self.style {
+            Style::LongStream if self.is_admin => "/admin/Stream",
             Style::LongStream => "/shop/Stream",
             _ if self.is_admin => "/admin/Call",
             _ => "/shop/Call",
