@@ -15,7 +15,8 @@ here=$(cd "$(dirname "$0")" && pwd)
 build=$("$here/conformance/build.sh")
 # shellcheck source=tests/kubernetes/start-cluster.sh
 source "$here/start-cluster.sh"
-"$here/install-gateway-api.sh"
+# Only these CRDs have the filter ExternalAuth.
+"$here/install-gateway-api.sh" experimental
 "$here/cluster" load "$build/echo.tar"
 
 # The empty environment keeps the host's HTTP proxy settings away from the suite's clients.

@@ -17,7 +17,7 @@ if [ ! -d "$out" ]; then
   install -d -m 755 "$work/root" "$work/root/bin"
   export CGO_ENABLED=0
   go test -c -trimpath -vet=off -ldflags '-s -w' -o "$work/conformance.test" . >&2
-  go build -trimpath -ldflags '-s -w' -o "$work/root/echo-basic" sigs.k8s.io/gateway-api/conformance/echo-basic
+  go build -trimpath -ldflags '-s -w' -o "$work/root/echo-basic" sigs.k8s.io/gateway-api-conformance-images/echo-basic
   go build -trimpath -buildvcs=false -ldflags '-s -w' -o "$work/root/bin/echo-mesh" ./echo-mesh
   chmod 755 "$work/root/echo-basic" "$work/root/bin/echo-mesh"
   ln -s echo-mesh "$work/root/bin/client"

@@ -152,8 +152,7 @@ func localizeManifest(manifest []byte) ([]byte, error) {
 		} else if err != nil {
 			return nil, err
 		}
-		// Only UDP tests use CoreDNS, and its configuration names public resolvers.
-		if len(object.Object) == 0 || object.GetName() == "coredns" {
+		if len(object.Object) == 0 {
 			continue
 		}
 		useLocalImages(object.Object)
