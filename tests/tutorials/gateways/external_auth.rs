@@ -93,7 +93,7 @@ pub(super) fn http_service_decides_each_request(edge: &mut Edge) {
     edge.mesh.write_entry("service-intentions", "login", sources);
     client.wait_for_outcome("GET /private", FAILED);
     assert_eq!(client.outcome("GET /private", &["cookie: user=ada"]), FAILED);
-    let advice = ["service login get 503", "lictor intention create edge login"];
+    let advice = ["service login get 503", "lictor intention create -replace edge login"];
     edge.mesh.expect_output(&format!("explain {GATEWAY} blue -path /private"), 1, &advice);
 }
 

@@ -167,7 +167,10 @@ fn authorizer_finding(gateway: &str, authorizer: &UnusableAuthorizer) -> Finding
     let service = &authorizer.service;
     let (cause, mend) = if authorizer.is_denied {
         let names = [gateway, service].map(shell_quote).join(" ");
-        ("intentions deny the calls to it", format!("allow them: lictor intention create {names}"))
+        (
+            "intentions deny the calls to it",
+            format!("allow them: lictor intention create -replace {names}"),
+        )
     } else {
         (
             "it has no healthy instance",
