@@ -38,6 +38,7 @@ fn checks_watches_and_run_keep_the_file_limit_and_huge_pages() {
     let _agent = start(&["agent", "-dev", "-config-file=agent.json"]);
     ["check", "handler"].into_iter().for_each(assert_settings);
     let _watch = start(&["watch", "-type=nodes", &script("watch")]);
-    let _run = start(&["run", "-name", "batch", "--", "sh", "-c", &script("run")]);
+    let upstream = format!("-upstream=db:{}", ports::free());
+    let _run = start(&["run", "-name=batch", &upstream, "--", "sh", "-c", &script("run")]);
     ["watch", "run"].into_iter().for_each(assert_settings);
 }
