@@ -2,7 +2,7 @@
 # shellcheck disable=SC2154 # run.sh sources this file and sets here, work and started.
 # lictor beside Consul 1.14.11, each with one server. Both have their default settings, except that
 # `watchers` raises the connection limit, and `restore` sets raft_multiplier to 1.
-# Later minor versions of Consul need modules that are not open source.
+# Consul 1.17 and newer are not open source.
 #
 # MODES selects the rows:
 #   requests   KV writes and reads, health reads and DNS queries, as in bench-builds.sh

@@ -154,7 +154,7 @@ pub fn envoy_in_version(version: &str) -> PathBuf {
     installed(&format!("envoy-{version}"), &install).join("envoy/_bin/envoy")
 }
 
-/// Builds a Consul that has xDS. Later minor versions need modules that are not open source.
+/// Builds a Consul that has xDS. Versions from 1.17 are not open source.
 pub fn consul_with_xds() -> PathBuf {
     require(&["go"]);
     let install = "go mod init build && go mod edit -require github.com/hashicorp/consul@v1.14.11 \
