@@ -426,10 +426,11 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   forwardBody:
-                    description: Sends the start of the request's body.
+                    description: Sends the request's body.
                     properties:
                       maxSize:
-                        description: Number of bytes from the start of the body.
+                        description: Maximum size in bytes. A request with a longer
+                          body gets status 413.
                         maximum: 1048576
                         minimum: 0
                         type: integer
@@ -461,7 +462,7 @@ spec:
                         type: array
                       allowedResponseHeaders:
                         description: Headers of the service's response that the backend
-                          receives. The default is all.
+                          receives. The default is none.
                         items:
                           maxLength: 4096
                           type: string
@@ -767,8 +768,8 @@ spec:
                               maxItems: 64
                               type: array
                             forwardBodyBytes:
-                              description: Number of bytes from the start of the body
-                                that the service receives.
+                              description: Maximum size of the body that the service
+                                receives. A longer body gets status 413.
                               minimum: 0
                               type: integer
                             path:
@@ -941,8 +942,9 @@ spec:
                                     maxItems: 64
                                     type: array
                                   forwardBodyBytes:
-                                    description: Number of bytes from the start of
-                                      the body that the service receives.
+                                    description: Maximum size of the body that the
+                                      service receives. A longer body gets status
+                                      413.
                                     minimum: 0
                                     type: integer
                                   path:
