@@ -118,7 +118,7 @@ pub(crate) fn headless_service_keeps_its_old_pods(cluster: &Cluster) {
     cluster.apply_resources(NAMESPACE, "Synced", &[resource]);
     wait_for_text("ok", || call(cluster, "customer", URL));
     let customer = format!("{NAMESPACE}/suite-customer");
-    wait_for_text("suite-peers has 1 ready endpoint", || {
+    wait_for_text("suite-customer reaches suite-peers", || {
         cluster.lictor(&["explain", &customer, "suite-peers"])
     });
     wait_for_text("the intentions of suite-peers deny batch there", || {
