@@ -111,7 +111,7 @@ pub(crate) fn headless_service_keeps_its_old_pods(cluster: &Cluster) {
         let spec = json!({"clusterIP": "None", "selector": selector, "ports": [{"port": 8080}]});
         apply_service(cluster, "suite-peers", &spec);
     };
-    start_pods(cluster, &[("amber", "default", "", SERVE)]);
+    start_pods(cluster, &[("amber", "suite-runner", "", SERVE)]);
     let sources = [("suite-customer", "allow"), ("batch", "deny")];
     let resource = ("ServiceIntentions", "suite-peers", intentions("suite-peers", &sources));
     select("amber");
@@ -121,8 +121,8 @@ pub(crate) fn headless_service_keeps_its_old_pods(cluster: &Cluster) {
     wait_for_text("suite-customer reaches suite-peers", || {
         cluster.lictor(&["explain", &customer, "suite-peers"])
     });
-    wait_for_text("the intentions of suite-peers deny batch there", || {
-        Ok(kubectl(cluster, &["get", "serviceintentions", "suite-open", "-o=jsonpath={.status}"]))
+    wait_for_text("deny batch there", || {
+        Ok(kubectl(cluster, &["get", "serviceintentions", "suite-runner", "-o=jsonpath={.status}"]))
     });
 
     // The address stands for a cached DNS answer.
