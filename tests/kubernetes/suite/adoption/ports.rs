@@ -12,7 +12,7 @@ use crate::kubectl::Cluster;
 
 pub(crate) fn app_protocol_adds_l7_intentions(cluster: &Cluster) {
     let get = |path: &str| call(cluster, "customer", &format!("http://suite-shop{path}"));
-    wait_for_text("the connections to suite-shop carry HTTP", || get("/").map(|_| doctor(cluster)));
+    wait_for_text("suite-shop carry HTTP", || get("/").map(|_| doctor(cluster)));
 
     // The intention comes first, as it can in one `kubectl apply`.
     let permissions = json!([{"action": "allow", "http": {"pathExact": "/"}}]);
