@@ -1,5 +1,7 @@
 //! Implements the interfaces of the HTTP engine with the sidecar's request records and certificates.
 
+pub(crate) mod revocation;
+
 use std::sync::Arc;
 
 use http::{HeaderMap, StatusCode, request::Parts};

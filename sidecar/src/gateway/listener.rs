@@ -159,7 +159,11 @@ impl ListenerConfig {
 
     /// Applies the networks of the access policies to a running request. It outlives the removal of
     /// its route.
-    fn recheck_request(&self, client: IpAddr, request: &SavedHead) -> Result<(), Outcome> {
+    pub(super) fn recheck_request(
+        &self,
+        client: IpAddr,
+        request: &SavedHead,
+    ) -> Result<(), Outcome> {
         let head = request.restore().ok_or_else(|| Outcome::new(Class::Revoked))?;
         let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
         let Some(hosts) = self.find_hosts(host.unwrap_or_default()) else { return Ok(()) };
@@ -226,22 +230,6 @@ impl Listener {
     /// Subscribes to the changes that can exclude a client. Call this before [`Self::config`].
     pub(super) fn admission_changes(&self) -> watch::Receiver<()> {
         self.admission.subscribe()
-    }
-
-    /// Returns when new access policies deny a running request.
-    pub(super) async fn wait_until_denied(
-        self: Arc<Self>,
-        mut changes: watch::Receiver<()>,
-        client: IpAddr,
-        request: SavedHead,
-    ) -> Outcome {
-        loop {
-            // The listener owns the sender, so the channel stays open.
-            drop(changes.changed().await);
-            if let Err(denied) = self.config().recheck_request(client, &request) {
-                return denied;
-            }
-        }
     }
 
     /// Returns when the open connections must be reset, after a shutdown or after the removal of

@@ -27,7 +27,7 @@ use rustls_pki_types::CertificateDer;
 use super::listener::{Listener, ListenerConfig};
 use crate::{
     admin::readiness::Handle,
-    l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest},
+    l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest, revocation::wait_until_denied},
     outbound::{
         request::{GatewayRoute, RequestContext},
         route_actions::{Reply, Selected},
@@ -102,7 +102,10 @@ impl Handler<TrackedRequest> for GatewayRequests {
                 }
             };
             let (listener, saved) = (Arc::clone(&self.listener), SavedHead::new(&head));
-            let denied = listener.wait_until_denied(changes, client.address.ip(), saved);
+            let address = client.address.ip();
+            let denied = wait_until_denied(changes, move || {
+                listener.config().recheck_request(address, &saved).err()
+            });
             exchange.deadlines.revocation = Some(Box::pin(denied));
             let variables = Variables {
                 remote: routed.client.address,

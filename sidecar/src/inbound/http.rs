@@ -34,11 +34,11 @@ use tokio::{
 
 use super::{
     AuthenticatedClient, Inbound,
-    requests::{InboundRequests, REVOCATION_GRACE, admit_requests},
+    requests::{InboundRequests, admit_requests},
     routed_export::ExportRequests,
     send_response_frame,
 };
-use crate::l7::TrackedRequest;
+use crate::l7::{TrackedRequest, revocation::REVOCATION_GRACE};
 
 /// How long a client that is denied entirely may keep a connection.
 const DENIED_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);

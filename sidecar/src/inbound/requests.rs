@@ -34,21 +34,17 @@ use lictor_sidecar_authorization::{
 use lictor_sidecar_base::outcome::{Class, Outcome};
 use lictor_sidecar_telemetry::requests::{RequestRecord, RequestSource};
 use parking_lot::Mutex;
-use tokio::{
-    sync::watch,
-    time::{sleep, timeout},
-};
+use tokio::time::timeout;
 
 use super::{Inbound, application::Connected, backend::Backend};
-use crate::l7::{Exchange, PendingResponse, ResponseBody, TrackedRequest};
+use crate::l7::{
+    Exchange, PendingResponse, ResponseBody, TrackedRequest, revocation::wait_until_denied,
+};
 
 /// Timeout for getting an HTTP/2 connection to the application, including its first frame.
 const HTTP2_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of HTTP/1.1 connections to the application that one request tries.
 const MAX_HTTP1_CONNECTIONS: u32 = 3;
-/// How long a request may keep running after a new deny. Short requests end in this time, so only
-/// streams are reset.
-pub(super) const REVOCATION_GRACE: Duration = Duration::from_millis(400);
 pub(super) const MARKER: HeaderValue = HeaderValue::from_static("1");
 
 /// The requests of one inbound connection.
@@ -156,7 +152,10 @@ impl InboundRequests {
             return self.reject(exchange, outcome);
         }
         let changes = self.inbound.state.policy.subscribe();
-        let denied = Arc::clone(self).wait_until_denied(changes, SavedHead::new(head));
+        let (requests, saved) = (Arc::clone(self), SavedHead::new(head));
+        let denied = wait_until_denied(changes, move || {
+            requests.inbound.authorizer.find_new_denial(&requests.caller, &saved)
+        });
         exchange.deadlines.revocation = Some(Box::pin(denied));
         let authorizer = &self.inbound.authorizer;
         let Admission { response_headers: added, is_unmatched } =
@@ -180,24 +179,6 @@ impl InboundRequests {
             headers.append(name, value.clone());
         }
         exchange.respond(response)
-    }
-
-    /// Returns when a running request must end, because new intentions deny it.
-    async fn wait_until_denied(
-        self: Arc<Self>,
-        mut changes: watch::Receiver<Option<Arc<Policy>>>,
-        request: SavedHead,
-    ) -> Outcome {
-        let find_denial = || self.inbound.authorizer.find_new_denial(&self.caller, &request);
-        while changes.changed().await.is_ok() {
-            if find_denial().is_some() {
-                Box::pin(sleep(REVOCATION_GRACE)).await;
-                if let Some(denial) = find_denial() {
-                    return denial;
-                }
-            }
-        }
-        std::future::pending().await
     }
 
     pub(super) fn check_connection(&self) -> Result<(), Outcome> {

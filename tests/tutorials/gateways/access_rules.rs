@@ -3,7 +3,7 @@
 use std::{fs, process::Command};
 
 use bytes::Bytes;
-use harness::{Process, eventually, ports, tools};
+use harness::{Process, ports, tools};
 use http::Request;
 use serde_json::{Value, json};
 use tokio::{runtime::Builder, time::timeout};
@@ -77,7 +77,8 @@ pub(super) fn changed_list_applies_to_open_connections(edge: &mut Edge) {
         [(json!({ "DeniedNetworks": networks }), DENIED), (Value::Null, "blue")]
     {
         edge.write_http_route("changed", "changed", &[], &[protected_rule("/", &access)]);
-        eventually(expected, || (outcome_on(&mut connection) == expected).then_some(()));
+        client.wait_for_outcome("GET /", expected);
+        assert_eq!(outcome_on(&mut connection), expected);
         assert_eq!(client.with_source(GUEST).outcome("GET /", &[]), "blue");
     }
 }
