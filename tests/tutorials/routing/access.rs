@@ -4,6 +4,7 @@ use base64::{
     Engine,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
+use harness::eventually;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -22,6 +23,18 @@ fn destination_sidecar_authorizes_each_request() {
 #[test]
 fn terminating_gateway_authorizes_each_request() {
     check_authorization(&Pair::start_behind_gateway());
+}
+
+#[test]
+fn stream_that_a_new_deny_ends_is_no_failure_of_the_application() {
+    let pair = Pair::start();
+    let stream = Stream::start(pair.client, "/feed", &pair.application);
+    deny_path_prefix(&pair, "/feed");
+    stream.assert_is_cut_off();
+    eventually("only denials", || {
+        let table = pair.mesh.expect_output("top -once", 0, &["denied"]);
+        (!table.contains("upstream_reset") && !table.contains("failing")).then_some(())
+    });
 }
 
 fn check_authorization(pair: &Pair) {

@@ -16,6 +16,7 @@ mod leader;
 mod pairs;
 mod queue;
 mod recovery;
+mod revocations;
 mod rounds;
 mod series;
 mod window;

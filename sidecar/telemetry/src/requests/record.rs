@@ -263,6 +263,10 @@ impl RequestRecord {
     /// response is no error, although the sidecar may then generate a gRPC error status.
     fn end_call(&mut self, result: Class, now: Instant) -> Option<FailureReason> {
         let wait = wait(&self.source, &self.details);
+        // The caller has not given up on a quiet stream that a proxy breaks off.
+        if let Some(wait) = wait.filter(|_| result.is_failure()) {
+            self.response.end_silence(wait);
+        }
         let unanswered_since = self.response.end(wait, self.started, now);
         if result.is_failure() {
             return Some(FailureReason::Mesh(result));

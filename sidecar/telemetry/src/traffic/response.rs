@@ -117,7 +117,8 @@ impl ResponseProgress {
         }
     }
 
-    fn end_silence(&mut self, wait: &Wait) {
+    /// Stops counting the body as silent, without taking that as a sign of a hang.
+    pub(crate) fn end_silence(&mut self, wait: &Wait) {
         if mem::take(&mut self.is_silent) {
             wait.end_silence();
         }

@@ -3,6 +3,7 @@
 use std::{array, cmp::Reverse};
 
 use lictor_api::{
+    failure::Class,
     traffic::{
         ABANDONED_REASON, DENIAL_REASONS, LATENCY_BOUNDS_MICROS, LATENCY_BUCKETS, MAX_REASONS,
         OTHER_REASON, v1,
@@ -10,7 +11,10 @@ use lictor_api::{
     types::traffic::{FailureCount, TrafficCounts, TrafficPoint, TrafficRow, TrafficStatus},
 };
 
-use super::recovery::Recovery;
+use super::{
+    recovery::Recovery,
+    revocations::{Revocations, count_as_denied},
+};
 
 /// A time on the leader's clock. It is negative for calls before the leader's election.
 pub(super) type Millis = i64;
@@ -176,9 +180,13 @@ impl Series {
         slot
     }
 
+    fn find_reason(&self, reason: &str) -> Option<usize> {
+        self.reasons.iter().position(|known| **known == *reason)
+    }
+
     /// Returns the position of a reason. Takes over the position of an expired reason if necessary.
     fn position_of(&mut self, reason: &str, adding: &Slot, now: Millis) -> usize {
-        if let Some(known) = self.reasons.iter().position(|known| **known == *reason) {
+        if let Some(known) = self.find_reason(reason) {
             return known;
         }
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
@@ -198,9 +206,20 @@ impl Series {
 
     /// Returns whether a call of the last minute has failed for `reason`.
     pub(super) fn has_recent_failure(&self, reason: &str, now: Millis) -> bool {
-        let position = self.reasons.iter().position(|known| **known == *reason);
-        position
+        self.find_reason(reason)
             .is_some_and(|at| self.recent.current(RECENT, now).any(|slot| slot.failures[at] > 0))
+    }
+
+    /// Adds the requests that this destination has ended after a new deny.
+    pub(super) fn add_revocations(&self, revocations: &mut Revocations, now: Millis) {
+        let Some(position) = self.find_reason(Class::Revoked.as_str()) else { return };
+        // The caller's report can put the same request into a later slot.
+        let first_recent = PERIOD.index(RECENT.start(now) - 2 * RECENT.step);
+        for slot in self.period.current(PERIOD, now) {
+            let count = u64::from(slot.failures[position]);
+            revocations.total += count;
+            revocations.recent += if slot.index >= first_recent { count } else { 0 };
+        }
     }
 
     pub(super) fn first_call(&self) -> Option<Millis> {
@@ -213,11 +232,25 @@ impl Series {
     }
 
     /// Returns a row without labels for the period that begins at `start`.
-    pub(super) fn to_row(&self, round: u64, start: Millis, now: Millis) -> TrafficRow {
+    pub(super) fn to_row(
+        &self,
+        round: u64,
+        start: Millis,
+        now: Millis,
+        revocations: &mut Revocations,
+    ) -> TrafficRow {
         let total_start = self.first_call.unwrap_or(start).max(start);
         let recent_start = self.resumed.max(RECENT.start(now));
-        let total = self.counts(self.period.current(PERIOD, now), now - total_start);
-        let recent = self.counts(self.recent.current(RECENT, now), now - recent_start);
+        let total = self.counts(
+            self.period.current(PERIOD, now),
+            now - total_start,
+            &mut revocations.total,
+        );
+        let recent = self.counts(
+            self.recent.current(RECENT, now),
+            now - recent_start,
+            &mut revocations.recent,
+        );
         let open_connections = if self.open.0 == round { self.open.1 } else { 0 };
         let seconds_since = |time: Option<Millis>| {
             time.filter(|time| *time >= start).map(|time| (now - time).unsigned_abs() / 1000)
@@ -264,6 +297,7 @@ impl Series {
         &self,
         slots: impl Iterator<Item = &'a Slot> + Clone,
         duration: Millis,
+        revoked: &mut u64,
     ) -> TrafficCounts {
         let sum = |count: &dyn Fn(&Slot) -> u32| slots.clone().map(|it| u64::from(count(it))).sum();
         let failures = (0..MAX_REASONS).map(|at| (at, sum(&|slot| slot.failures[at])));
@@ -274,6 +308,9 @@ impl Series {
                 FailureCount { reason: reason.to_owned(), count }
             })
             .collect();
+        if *revoked > 0 {
+            count_as_denied(&mut failures, revoked);
+        }
         failures.sort_by_key(|failure| Reverse(failure.count));
         let denials = failures.iter().filter(|it| DENIAL_REASONS.contains(&it.reason.as_str()));
         let latency = array::from_fn(|bucket| sum(&|slot| slot.latency[bucket]));

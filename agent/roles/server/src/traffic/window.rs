@@ -24,6 +24,7 @@ use lictor_api::{
 
 use super::{
     recovery::{mark_gateway_recoveries, mark_plaintext_recoveries},
+    revocations::Revocations,
     series::{Millis, Origin, PERIOD, Series},
 };
 use crate::sidecar_reports::read_problem;
@@ -285,15 +286,26 @@ impl Window {
                 && destination.last_activity
                     >= caller.last_activity.map(|time| time - MAX_CALLER_LAG)
                 && caller.series.iter().all(|(_, labels, series)| {
-                    !labels.is_http && series.to_row(round, start, now).recent.errors == 0
+                    !labels.is_http
+                        && series
+                            .to_row(round, start, now, &mut Revocations::default())
+                            .recent
+                            .errors
+                            == 0
                 });
+            let mut revocations = Revocations::default();
+            for (_, _, series) in destination.series.iter().filter(|(_, labels, _)| labels.is_http)
+            {
+                series.add_revocations(&mut revocations, now);
+            }
             let is_better = hides_requests || destination.last_activity > caller_counts_until;
             let mut side = if is_better { destination } else { caller };
             side.series.sort_by_key(|(_, it, _)| {
                 (&it.subset, &it.route, &it.gateway, &it.upstream, it.is_http)
             });
             rows.extend(side.series.into_iter().map(|(service, labels, series)| {
-                let mut row = labels.apply_to(series.to_row(round, start, now), service);
+                let mut row =
+                    labels.apply_to(series.to_row(round, start, now, &mut revocations), service);
                 if is_authorizer_down && row.status == TrafficStatus::Denied {
                     row.status = TrafficStatus::Failing;
                 }

@@ -121,6 +121,25 @@ fn local_ext_authz_outage_does_not_change_a_remote_denial() {
 }
 
 #[test]
+fn requests_that_a_new_deny_has_ended_count_as_denied() {
+    let http = |series| v1::Series { is_http: true, ..series };
+    let revoked = v1::Series { peer: "web".to_owned(), ..failures(2, 2, "revoked") };
+    for (resets, time, status, denied) in [
+        (0, 0, TrafficStatus::Denied, 2),
+        (2, 0, TrafficStatus::Denied, 2),
+        (3, 0, TrafficStatus::Failing, 2),
+        (2, 3 * MINUTE, TrafficStatus::Failing, 0),
+    ] {
+        let mut leader = Leader::default();
+        leader.report("api", vec![inbound(http(revoked.clone()))], 0);
+        leader.report("web", vec![http(failures(resets, resets, "upstream_reset"))], time);
+        let row = leader.only_row(time);
+        assert_eq!((row.status, row.recent.denied), (status, denied), "{resets} at {time}");
+        assert_eq!(row.total.denied, 2);
+    }
+}
+
+#[test]
 fn invalid_datacenter_counts_as_overflow() {
     let too_long = "d".repeat(129);
     for name in ["dc\u{1b}[2J", "dc2/x", too_long.as_str()] {
