@@ -36,13 +36,17 @@ impl Outbound {
         Err(Outcome::because(Class::Denied, reason))
     }
 
+    /// Returns whether `to` is an address of the mesh that must not be reached without mTLS.
+    pub(super) fn is_protected(&self, to: SocketAddr) -> bool {
+        self.cluster.state.snapshot.borrow().protected_addresses.contains(&canonical(to))
+    }
+
     /// Fails if `to`, which has no usable route, is a protected address of the mesh.
     pub(super) fn check_fallback(&self, to: SocketAddr) -> Result<(), Outcome> {
-        let canonical = SocketAddr::new(to.ip().to_canonical(), to.port());
-        if !self.cluster.state.snapshot.borrow().protected_addresses.contains(&canonical) {
+        if !self.is_protected(to) {
             return Ok(());
         }
-        self.cluster.state.peer_names.report_refusal(canonical);
+        self.cluster.state.peer_names.report_refusal(canonical(to));
         let problem = format!("{to} belongs to the mesh, and this pod has no route to it");
         Err(Outcome::because(Class::Denied, Rule::PlaintextFallback.cite(&problem)))
     }
@@ -115,6 +119,10 @@ impl Outbound {
         }
         Outcome::new(Class::Ok)
     }
+}
+
+fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
 /// Reports a connection's byte counts to the metrics, and wakes the connection's task every

@@ -18,6 +18,7 @@
 mod first_bytes;
 mod host_addresses;
 mod hosts;
+mod late_routes;
 mod requests;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Instant};
@@ -30,9 +31,16 @@ use lictor_sidecar_base::{
 };
 use lictor_sidecar_net::listener::{Accepted, original_destination};
 use lictor_sidecar_telemetry::access_log::Record;
-use tokio::{net::TcpStream, sync::watch};
+use tokio::{
+    net::TcpStream,
+    sync::watch,
+    time::{self, timeout_at},
+};
 
-use self::hosts::{HostDestinations, Selected};
+use self::{
+    hosts::{HostDestinations, Selected},
+    late_routes::LateRoutes,
+};
 use super::{
     Destination, Outbound,
     attached::Backends,
@@ -54,6 +62,7 @@ pub(crate) struct Redirected {
     /// The proxy for connections to destinations outside the mesh.
     original: Arc<Outbound>,
     routes: watch::Sender<Arc<Routes>>,
+    late_routes: LateRoutes,
 }
 
 #[derive(Debug, Default)]
@@ -69,7 +78,7 @@ struct Routes {
 impl Redirected {
     pub(crate) fn new(state: Arc<State>, limits: Limits, drain: Drain) -> Self {
         let original = Arc::new(Outbound::new(PASSTHROUGH_SERVICE, state, limits, drain));
-        Self { original, routes: watch::Sender::default() }
+        Self { original, routes: watch::Sender::default(), late_routes: LateRoutes::default() }
     }
 
     /// Replaces the routes. Open connections are not affected.
@@ -120,6 +129,13 @@ impl Redirected {
     pub(crate) async fn serve(self: Arc<Self>, accepted: Accepted) {
         let to = original_destination(&accepted.stream);
         let (mut upstream, mut destination) = self.route(to, Instant::now());
+        if let Destination::Outside(dialed) = destination
+            && accepted.slot.is_some()
+            && self.original.is_protected(dialed)
+        {
+            Box::pin(self.wait_for_route(dialed)).await;
+            (upstream, destination) = self.route(to, Instant::now());
+        }
         if let Some(dialed) = to.filter(|it| self.routes.borrow().table.yields_to_destinations(*it))
             && accepted.slot.is_some()
             && Box::pin(self.is_host_address(dialed)).await
@@ -163,6 +179,14 @@ impl Redirected {
             })
         };
         upstream.serve(accepted, destination, find_router).await;
+    }
+
+    /// Returns when the mesh address `to` has a route, or when it is too late for one.
+    async fn wait_for_route(&self, to: SocketAddr) {
+        let Some(deadline) = self.late_routes.deadline(to, time::Instant::now()) else { return };
+        let mut routes = self.routes.subscribe();
+        let routed = routes.wait_for(|routes| routes.table.find(to, Instant::now()).is_some());
+        drop(timeout_at(deadline, routed).await);
     }
 
     async fn is_host_address(&self, to: SocketAddr) -> bool {

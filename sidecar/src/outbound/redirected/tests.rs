@@ -65,6 +65,28 @@ fn assert_outside(redirected: &Redirected, to: &str) {
     assert_route(redirected, to, PASSTHROUGH_SERVICE, Destination::Outside(socket(to)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_the_first_connections_wait_for_a_late_route() {
+    use late_routes::MAX_WAIT;
+
+    let redirected = &redirected();
+    let wait = async |to: &str| {
+        let start = time::Instant::now();
+        redirected.wait_for_route(socket(to)).await;
+        start.elapsed()
+    };
+    let update = async {
+        time::sleep(MAX_WAIT / 2).await;
+        set_upstreams(redirected, vec![virtual_ip_target("db", 1, &["10.0.0.1"], true)]);
+    };
+    let (routed, denied, also_denied, ()) =
+        tokio::join!(wait("10.0.0.1:80"), wait("10.0.0.2:80"), wait("10.0.0.2:80"), update);
+    assert_eq!([routed, denied, also_denied], [MAX_WAIT / 2, MAX_WAIT, MAX_WAIT]);
+    assert!(wait("10.0.0.2:80").await.is_zero());
+    time::sleep(60 * MAX_WAIT).await;
+    assert_eq!(wait("10.0.0.2:80").await, MAX_WAIT);
+}
+
 #[tokio::test]
 async fn routes_to_service_instance_or_original_destination() {
     let redirected = &redirected();

@@ -12,7 +12,10 @@ use crate::kubectl::Cluster;
 
 pub(crate) fn app_protocol_adds_l7_intentions(cluster: &Cluster) {
     let get = |path: &str| call(cluster, "customer", &format!("http://suite-shop{path}"));
-    wait_for_text("suite-shop carry HTTP", || get("/").map(|_| doctor(cluster)));
+    wait_for_text("suite-shop", || {
+        let report = get("/").map(|_| doctor(cluster))?;
+        report.lines().find(|line| line.contains("carry HTTP")).map(str::to_owned).ok_or(report)
+    });
 
     // The intention comes first, as it can in one `kubectl apply`.
     let permissions = json!([{"action": "allow", "http": {"pathExact": "/"}}]);

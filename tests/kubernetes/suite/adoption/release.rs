@@ -111,35 +111,37 @@ pub(crate) fn headless_service_keeps_its_old_pods(cluster: &Cluster) {
         let spec = json!({"clusterIP": "None", "selector": selector, "ports": [{"port": 8080}]});
         apply_service(cluster, "suite-peers", &spec);
     };
-    start_pods(cluster, &[("amber", "suite-runner", "", SERVE)]);
+    let pods = [("amber", "suite-amber", "", SERVE), ("violet", "suite-violet", "", SERVE)];
+    start_pods(cluster, &pods);
     let sources = [("suite-customer", "allow"), ("batch", "deny")];
-    let resource = ("ServiceIntentions", "suite-peers", intentions("suite-peers", &sources));
+    let resources = [
+        ("ServiceIntentions", "suite-peers", intentions("suite-peers", &sources)),
+        ("ServiceIntentions", "suite-amber", intentions("suite-amber", &[("batch", "allow")])),
+    ];
     select("amber");
-    cluster.apply_resources(NAMESPACE, "Synced", &[resource]);
+    cluster.apply_resources(NAMESPACE, "Synced", &resources);
     wait_for_text("ok", || call(cluster, "customer", URL));
     let customer = format!("{NAMESPACE}/suite-customer");
-    wait_for_text("suite-customer reaches suite-peers", || {
+    wait_for_text("suite-peers has 1 ready endpoint", || {
         cluster.lictor(&["explain", &customer, "suite-peers"])
     });
-    wait_for_text("deny batch there", || {
-        Ok(kubectl(cluster, &["get", "serviceintentions", "suite-runner", "-o=jsonpath={.status}"]))
+    wait_for_text("suite-amber and suite-peers share a port", || {
+        Ok(kubectl(cluster, &["get", "serviceintentions", "suite-amber", "-o=jsonpath={.status}"]))
     });
 
-    // The address stands for a cached DNS answer.
-    let cached = pod_url(cluster, "amber");
+    // The address stands for a cached DNS answer, and the name leads to the new pod at once.
+    let urls = format!("{} {URL}", pod_url(cluster, "amber"));
     let (allowed, denied) =
-        (Load::start(cluster, "customer", &cached), Load::start(cluster, "intruder", &cached));
-    select("red");
-    let red = pod_url(cluster, "red");
+        (Load::start(cluster, "customer", &urls), Load::start(cluster, "intruder", &urls));
+    select("violet");
+    let new = pod_url(cluster, "violet");
     let name = format!("suite-peers.{NAMESPACE}.svc.cluster.local");
     eventually("DNS has the new pod", 60, || {
         let found = cluster.client(&format!("dig +short {name} A {name} AAAA"));
-        found.lines().any(|address| red.contains(address)).then_some(()).ok_or(found)
+        found.lines().any(|address| new.contains(address)).then_some(()).ok_or(found)
     });
     allowed.finish(true);
     denied.finish(false);
-    kubectl(
-        cluster,
-        &["delete", "service/suite-peers", "serviceintentions/suite-peers", "pod/amber"],
-    );
+    kubectl(cluster, &["delete", "serviceintentions", "suite-peers", "suite-amber"]);
+    kubectl(cluster, &["delete", "service/suite-peers", "pod/amber", "pod/violet"]);
 }
