@@ -2,7 +2,7 @@
 
 pub(crate) mod revocation;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use http::{HeaderMap, StatusCode, request::Parts};
 use lictor_l7::{record, transport::PeerTrust};
@@ -11,7 +11,10 @@ use lictor_sidecar_net::tls::{certs::Identity, peer::Peer};
 use lictor_sidecar_telemetry::requests::{RequestRecord, RequestSource};
 use tokio::sync::watch;
 
-use crate::{control::state::State, upstream::cluster::Attempt};
+use crate::{
+    control::state::State,
+    upstream::cluster::{Attempt, Reply},
+};
 
 pub(crate) type Exchange = lictor_l7::exchange::Exchange<TrackedRequest>;
 pub(crate) type ResponseBody = lictor_l7::exchange::ResponseBody<TrackedRequest>;
@@ -29,6 +32,19 @@ pub(crate) struct TrackedRequest {
 impl TrackedRequest {
     pub(crate) fn begin(source: &Arc<RequestSource>, head: &mut Parts) -> Self {
         Self { telemetry: RequestRecord::begin(source, head), attempt: None, charge: None }
+    }
+
+    /// Records for how long the instance has kept a caller waiting that has now left.
+    fn end_attempt(&mut self) {
+        if let Some(mut attempt) = self.attempt.take().filter(Attempt::is_waiting) {
+            attempt.end_wait(None, Instant::now());
+        }
+    }
+}
+
+impl Drop for TrackedRequest {
+    fn drop(&mut self) {
+        self.end_attempt();
     }
 }
 
@@ -59,11 +75,16 @@ impl record::RequestRecord for TrackedRequest {
 
     fn set_trailers(&mut self, trailers: &HeaderMap) {
         self.telemetry.set_trailers(trailers);
+        if let Some(attempt) = &self.attempt
+            && Reply::of_grpc_status(trailers) != Reply::Served
+        {
+            attempt.fail_after_headers();
+        }
     }
 
     fn fail(&mut self, outcome: Outcome) {
         self.telemetry.fail(outcome);
-        self.attempt = None;
+        self.end_attempt();
     }
 
     fn complete(&mut self) {

@@ -90,10 +90,20 @@ pub const CONFIG_IGNORED: &str = "config_ignored";
 /// healthy instances of the preferred target.
 pub const FAILED_OVER: &str = crate::failure::Class::FailedOver.as_str();
 
+/// The result with which a proxy reports that it avoids a slow or failing instance.
+pub const INSTANCE_AVOIDED: &str = crate::failure::Class::InstanceAvoided.as_str();
+
+/// How long server errors eject an instance, unless `BaseEjectionTime` is written.
+pub const DEFAULT_EJECTION_TIME: Duration = Duration::from_secs(20);
+
+/// The time in which an instance that joins a running service reaches its full share.
+pub const SLOW_START_TIME: Duration = Duration::from_secs(20);
+
 /// The result with which a transparent pod reports that it cannot show its callers' addresses.
 pub const NO_CALLER_ADDRESS: &str = crate::failure::Class::NoCallerAddress.as_str();
 
-/// Age up to which a [`FAILED_OVER`] report is current. A proxy repeats it every 10 seconds.
+/// Age up to which a [`FAILED_OVER`] or [`INSTANCE_AVOIDED`] report is current. A proxy repeats them
+/// sooner.
 pub const MAX_FAILOVER_AGE_SECONDS: i64 = 60;
 
 /// Returns whether a failure with this result is a lasting problem of an Envoy's configuration.

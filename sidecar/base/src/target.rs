@@ -8,7 +8,11 @@ use std::{
     time::Duration,
 };
 
-use lictor_api::{SpiffeId, mesh::v1, upstream::Upstream};
+use lictor_api::{
+    SpiffeId,
+    mesh::{DEFAULT_EJECTION_TIME, v1},
+    upstream::Upstream,
+};
 
 /// The address of a listener.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -111,7 +115,8 @@ pub struct ServiceSubset {
 /// A load balancing policy. Every policy honors the weights of the endpoints.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Balancing {
-    /// Round robin for HTTP requests, and the less loaded of two endpoints for TCP connections.
+    /// HTTP requests avoid slow, failing and busy endpoints. A TCP connection goes to the less
+    /// loaded of two.
     #[default]
     Default,
     RoundRobin,
@@ -163,8 +168,10 @@ pub struct ServerErrorEjection {
     pub errors: u32,
     /// An ejection lasts this long, multiplied by the endpoint's number of recent ejections.
     pub base_time: Duration,
-    /// Maximum percentage of endpoints ejected at once.
-    pub max_percent: u32,
+    /// Limit for the duration of repeated ejections.
+    pub max_time: Duration,
+    /// Maximum percentage of endpoints ejected at once, if one is written.
+    pub max_percent: Option<u32>,
     /// Probability, in percent, that reaching `errors` ejects the endpoint.
     pub enforcing_percent: u32,
 }
@@ -265,10 +272,16 @@ impl Default for Ejection {
 }
 
 impl Default for ServerErrorEjection {
-    /// Returns the defaults of Envoy's outlier detection.
     fn default() -> Self {
-        let base_time = Duration::from_secs(30);
-        Self { errors: 5, base_time, max_percent: 10, enforcing_percent: 100 }
+        let (base_time, max_time) = (DEFAULT_EJECTION_TIME, DEFAULT_EJECTION_TIME);
+        Self { errors: 5, base_time, max_time, max_percent: None, enforcing_percent: 100 }
+    }
+}
+
+impl ServerErrorEjection {
+    /// Returns whether every endpoint keeps its share, whatever its responses.
+    pub fn is_off(&self) -> bool {
+        self.max_percent == Some(0) || self.enforcing_percent == 0
     }
 }
 

@@ -87,7 +87,7 @@ pub(super) fn parse_target(
     if routes_pod_addresses {
         // The application chooses the pod, so there is no load balancing to eject it from.
         cluster.ejection.max_percent = 0;
-        cluster.server_error_ejection.max_percent = 0;
+        cluster.server_error_ejection.max_percent = Some(0);
     }
     Ok(Target {
         bind,
@@ -258,14 +258,17 @@ fn parse_ejection(wire: v1::PassiveHealthCheck) -> Ejection {
 }
 
 fn parse_server_error_ejection(wire: v1::PassiveHealthCheck) -> ServerErrorEjection {
+    const MAX_REPEATED_EJECTION_TIME: Duration = Duration::from_secs(300);
     let usual = ServerErrorEjection::default();
+    let (base_time, max_time) = match Duration::from_millis(wire.base_ejection_time_ms.into()) {
+        Duration::ZERO => (usual.base_time, usual.max_time),
+        written => (written, written.max(MAX_REPEATED_EJECTION_TIME)),
+    };
     ServerErrorEjection {
         errors: if wire.max_failures == 0 { usual.errors } else { wire.max_failures },
-        base_time: match wire.base_ejection_time_ms {
-            0 => usual.base_time,
-            millis => Duration::from_millis(millis.into()),
-        },
-        max_percent: wire.max_ejection_percent.unwrap_or(usual.max_percent).min(100),
+        base_time,
+        max_time,
+        max_percent: wire.max_ejection_percent.map(|percent| percent.min(100)),
         enforcing_percent: wire.enforcing_percent.unwrap_or(usual.enforcing_percent).min(100),
     }
 }
@@ -385,8 +388,13 @@ mod tests {
             enforcing_percent: Some(0),
         });
         let base_time = Duration::from_secs(8);
-        let expected =
-            ServerErrorEjection { errors: 2, base_time, max_percent: 100, enforcing_percent: 0 };
+        let expected = ServerErrorEjection {
+            errors: 2,
+            base_time,
+            max_time: Duration::from_secs(300),
+            max_percent: Some(100),
+            enforcing_percent: 0,
+        };
         assert_eq!(rules, expected);
     }
 

@@ -42,7 +42,7 @@ use crate::{
     routes::Routes,
     upstream::{
         ClusterHandle, Failover,
-        cluster::{Attempt, Selection},
+        cluster::{Attempt, CallKind, Reply, Selection},
     },
 };
 
@@ -165,7 +165,7 @@ impl Backend {
         let split = route.map(|route| route.draw_split(&mut rand::rng()));
         let hash = split.map(|split| split.hasher.hash(head, client, || rand::rng().random()));
         let hash = hash.unwrap_or_default();
-        let selection = Selection { only: None, hash: hash.value, defaults_to_round_robin: true };
+        let selection = Selection { only: None, hash: hash.value, kind: CallKind::Request };
         let Exchange { record, upload, deadlines, permit, .. } = exchange;
         let (cluster, upload) = (&*self.cluster, &*upload);
         let mut forwarding = Forwarding { cluster, head, upload, record, is_http2, rewrites_host };
@@ -178,8 +178,8 @@ impl Backend {
             deadlines.limit(upload, sending).await
         };
         // An attempt that is still running has timed out.
-        if let (Err(_), Some(attempt)) = (&forwarded, &forwarding.record.attempt) {
-            cluster.record_response(attempt, true);
+        if let (Err(_), Some(attempt)) = (&forwarded, &mut forwarding.record.attempt) {
+            cluster.record_response(attempt, Reply::ServerError);
         }
         let mut response = forwarded?;
         for cookie in hash.set_cookies {

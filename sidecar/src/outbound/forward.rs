@@ -39,11 +39,11 @@ use crate::{
     l7::InstanceTrust,
     upstream::{
         Failover,
-        cluster::{Attempt, Instance, Selection},
+        cluster::{Attempt, Instance, Reply, Selection},
         connection::{self, Connected, Purpose, Timeouts},
         origin::{BackendTls, HttpVersion},
         pool::Connection,
-        request_result::{ClosedConnection, GRPC_STATUS, StaleConnections, is_server_error},
+        request_result::{ClosedConnection, GRPC_STATUS, StaleConnections},
     },
 };
 
@@ -108,8 +108,8 @@ impl Forwarding<'_> {
         deadlines.start(RequestTimeouts { total: limit, total_setting, ..<_>::default() });
         let result = deadlines.limit(upload, pin!(self.send_until_delivered(failed))).await;
         let has_expired = result.as_ref().is_err_and(|error| error.class == Class::RequestTimeout);
-        if has_expired && let Some(attempt) = self.attempt.take() {
-            self.cluster.handle.record_response(&attempt, true);
+        if has_expired && let Some(mut attempt) = self.attempt.take() {
+            self.cluster.handle.record_response(&mut attempt, Reply::ServerError);
             failed.push(Arc::clone(&attempt.instance));
         }
         self.attempt_deadlines = Some(Box::new(deadlines));
@@ -137,9 +137,9 @@ impl Forwarding<'_> {
             self.record.set_destination(lease.address());
             self.record.set_peer(handle.peer(Some(&attempt.instance)));
             self.record.set_gateway(attempt.instance.gateway.clone());
-            *self.attempt = Some(attempt);
+            self.attempt.insert(attempt).send_request(Instant::now());
             let mut sent = lease.send(request).await;
-            let Some(attempt) = self.attempt.take() else { break };
+            let Some(mut attempt) = self.attempt.take() else { break };
             let is_application = attempt.instance.is_plaintext() || handle.tls.is_some();
             if is_application && let Ok(response) = &mut sent {
                 remove_sidecar_markers(response.headers_mut());
@@ -156,7 +156,7 @@ impl Forwarding<'_> {
                 }
                 Ok(response) => {
                     attempt.succeeded(Instant::now());
-                    handle.record_response(&attempt, is_server_error(&response));
+                    handle.record_response(&mut attempt, Reply::of(&response));
                     *self.attempt = Some(attempt);
                     return Ok(response);
                 }
@@ -166,7 +166,7 @@ impl Forwarding<'_> {
                     }
                     failover.set_last_failure(&attempt.instance, Class::UpstreamReset, &reason);
                     if !is_unreached {
-                        handle.record_response(&attempt, true);
+                        handle.record_response(&mut attempt, Reply::ServerError);
                         failed.push(Arc::clone(&attempt.instance));
                         break;
                     }

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     l7::{Exchange, ResponseBody, TrackedRequest},
     routes::{Route, Split},
-    upstream::cluster::Selection,
+    upstream::cluster::{CallKind, Reply, Selection},
 };
 
 /// Default for the number of requests that may wait for a connection. Envoy uses the same value.
@@ -188,7 +188,7 @@ impl HttpCluster {
         let Exchange { record, upload, deadlines, permit, .. } = exchange;
         let TrackedRequest { telemetry: record, attempt, .. } = record;
         deadlines.start(timeouts);
-        let (cluster, selection) = (self, Selection { only, hash, defaults_to_round_robin: true });
+        let (cluster, selection) = (self, Selection { only, hash, kind: CallKind::Request });
         let mut forwarding = Forwarding {
             head,
             upload,
@@ -209,8 +209,8 @@ impl HttpCluster {
         };
         deadlines.of_attempt = forwarding.attempt_deadlines;
         // An attempt that is still running has timed out.
-        if let (Err(_), Some(attempt)) = (&forwarded, &attempt) {
-            self.handle.record_response(attempt, true);
+        if let (Err(_), Some(attempt)) = (&forwarded, attempt) {
+            self.handle.record_response(attempt, Reply::ServerError);
         }
         forwarded
     }

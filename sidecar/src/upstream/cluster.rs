@@ -2,23 +2,30 @@
 //!
 //! A cluster has primary instances and backup instances. Each [`group`] applies the upstream's load
 //! balancing policy. The backup group is used after the primary group has been tried, or first if
-//! every primary instance is ejected for server errors. Silent instances come last.
+//! every primary instance is ejected for server errors. Silent instances come last. The default
+//! policy for HTTP requests also compares the instances' responses (see [`adaptive`]).
 //!
 //! An instance is ejected for a while after connection failures (see [`health`]) or HTTP server
-//! errors (see [`server_errors`]).
+//! errors (see [`ejection`]).
 //!
 //! This module is pure: time and randomness are arguments. Pools, load and health survive endpoint
 //! updates, including weight changes and moves between the groups.
 
+mod adaptive;
+mod comparison;
+mod ejection;
 mod group;
 mod hash_table;
 mod health;
 mod instance;
 mod pools;
+mod responses;
 mod round_robin;
+mod samples;
 mod server_errors;
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     ptr,
@@ -26,17 +33,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use lictor_sidecar_base::target::{Endpoint, ServiceSubset, Target};
+use lictor_sidecar_base::target::{Balancing, Endpoint, ServiceSubset, Target};
 use parking_lot::Mutex;
-use rand::{Rng, RngExt as _};
+use rand::Rng;
 
-pub(crate) use self::{
-    group::Selection,
-    instance::{Attempt, Instance},
-};
 use self::{
+    adaptive::{AdaptivePick, Scouting, are_running},
     group::{Group, PickContext},
     instance::{endpoint_key, is_listed},
+};
+pub(crate) use self::{
+    group::{CallKind, Selection},
+    instance::{Attempt, AvoidedInstance, Instance, TrialResult},
+    responses::Reply,
 };
 
 /// How long calls wait after a target has become pending. It covers a server's first request to
@@ -63,6 +72,7 @@ pub(crate) struct Cluster {
     /// Held while an instance is ejected for server errors, so that concurrent ejections cannot
     /// exceed the maximum percentage.
     ejection_lock: Mutex<()>,
+    scouting: Mutex<Scouting>,
     /// The time at which the upstream lost its last instance. `None` if it has instances now, or
     /// has never had any.
     pub(crate) vacant_since: Option<Instant>,
@@ -76,14 +86,17 @@ impl Cluster {
     pub(crate) fn new(target: Arc<Target>, before: Option<&Self>, now: Instant) -> Self {
         let known = before.into_iter().flat_map(|before| before.instances());
         let known = BTreeMap::from_iter(known.map(|instance| (instance.key(), instance)));
+        let joined = LazyCell::new(|| {
+            let kept = target.endpoints.iter().filter_map(|kept| known.get(&endpoint_key(kept)));
+            are_running(kept.copied(), now).then_some(now)
+        });
         let weighted_instance = |endpoint: &Endpoint, peer: Option<&ServiceSubset>| {
             let instance = match known.get(&endpoint_key(endpoint)) {
                 Some(instance) => Arc::clone(instance),
-                None => Arc::new(Instance::new(
-                    endpoint,
-                    peer.and_then(|it| it.datacenter.clone()),
-                    now,
-                )),
+                None => Arc::new(
+                    Instance::new(endpoint, peer.and_then(|it| it.datacenter.clone()), now)
+                        .with_start(*joined),
+                ),
             };
             instance.health().rules = target.ejection;
             if let Some(hop) = &endpoint.gateway {
@@ -111,7 +124,17 @@ impl Cluster {
             whole_service(first.unwrap_or(&target.service), None)
         });
         let ejection_lock = Mutex::default();
-        Self { target, primary, backup, primary_peer, ejection_lock, vacant_since, pending_since }
+        let scouting = before.map_or(Scouting::new(now), |before| *before.scouting.lock()).into();
+        Self {
+            target,
+            primary,
+            backup,
+            primary_peer,
+            ejection_lock,
+            scouting,
+            vacant_since,
+            pending_since,
+        }
     }
 
     /// Returns how long a call that arrives at `now` may wait for a pending target.
@@ -168,6 +191,15 @@ impl Cluster {
         {
             groups.reverse();
         }
+        if (self.target.balancing, selection.kind) == (Balancing::Default, CallKind::Request)
+            && tried.is_empty()
+            && let Some(group) = groups.into_iter().flatten().find(|group| !group.is_vacant())
+            && let context = &context(group, false)
+            && let Some(attempt) =
+                (AdaptivePick { cluster: self, context, rng, avoided: None }).begin(group)
+        {
+            return Some(attempt);
+        }
         let mut pick = |includes_silent| {
             let mut groups = groups.into_iter().flatten();
             groups.find_map(|group| self.pick_in(group, &context(group, includes_silent), rng))
@@ -181,9 +213,13 @@ impl Cluster {
         context: &PickContext<'_>,
         rng: &mut impl Rng,
     ) -> Option<Attempt> {
-        let mut attempt = Attempt::begin(group.pick(context, rng)?, context.now);
+        Some(self.begin_attempt(group, group.pick(context, rng)?, context.now))
+    }
+
+    fn begin_attempt(&self, group: &Group, instance: &Arc<Instance>, now: Instant) -> Attempt {
+        let mut attempt = Attempt::begin(instance, now);
         attempt.is_failover = ptr::eq(group, &self.backup) && self.has_failover_target();
-        Some(attempt)
+        attempt
     }
 
     /// Returns whether the backup group is more than another locality of the active target.
@@ -239,29 +275,6 @@ impl Cluster {
         };
         let instance = self.instances().filter(is_there).find(|it| !is_listed(it, tried))?;
         Some(Attempt::begin(instance, now))
-    }
-
-    /// Records an HTTP response for the passive health check. If the response ejects the instance,
-    /// returns the duration of the ejection.
-    pub(crate) fn record_response(
-        &self,
-        attempt: &Attempt,
-        is_server_error: bool,
-        now: Instant,
-        rng: &mut impl Rng,
-    ) -> Option<Duration> {
-        let (rules, instance) = (self.target.server_error_ejection, &attempt.instance);
-        let has_reached_limit =
-            instance.health().server_errors.count_response(is_server_error, attempt.began, rules);
-        if !has_reached_limit || rng.random_range(0..100_u32) >= rules.enforcing_percent {
-            return None;
-        }
-        let group = [&self.primary, &self.backup].into_iter().find(|it| it.contains(instance))?;
-        let _guard = self.ejection_lock.lock();
-        if !group.has_room_for_ejection(rules.max_percent, now) {
-            return None;
-        }
-        instance.health().server_errors.eject(rules, now)
     }
 
     fn instances(&self) -> impl Iterator<Item = &Arc<Instance>> {

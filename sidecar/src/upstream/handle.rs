@@ -18,7 +18,7 @@ use lictor_sidecar_telemetry::{access_log::failures::FailedPeer, metrics};
 use tokio::{sync::watch, time::timeout};
 
 use super::{
-    cluster::{Attempt, Cluster, Instance, Scope, Selection},
+    cluster::{Attempt, AvoidedInstance, Cluster, Instance, Reply, Scope, Selection, TrialResult},
     origin::BackendTls,
 };
 use crate::{
@@ -171,7 +171,41 @@ impl ClusterHandle {
         selection: Selection,
         scope: Scope,
     ) -> Option<Attempt> {
-        self.current()?.pick(tried, selection, scope, Instant::now(), &mut rand::rng())
+        let cluster = self.current()?;
+        let mut attempt =
+            cluster.pick(tried, selection, scope, Instant::now(), &mut rand::rng())?;
+        if let Some(avoided) = attempt.avoided.take() {
+            self.record_avoidance(&cluster, &avoided);
+        }
+        Some(attempt)
+    }
+
+    /// Reports an instance that calls avoid. Few calls fail, and its checks pass, so nothing else
+    /// would tell `lictor doctor`.
+    fn record_avoidance(&self, cluster: &Cluster, avoided: &AvoidedInstance) {
+        let AvoidedInstance { instance, last_trial } = avoided;
+        let problem = match last_trial {
+            TrialResult::Failed => "failed or throttled more calls than the others".to_owned(),
+            TrialResult::Unanswered => "did not respond to a trial call in time".to_owned(),
+            TrialResult::Slow(time) => {
+                format!("was slower than the others; a trial call took {time:.0?}")
+            }
+        };
+        let target = cluster.peer(Some(instance));
+        let address = lictor_api::names::join_host_port(&instance.host, instance.port);
+        tracing::warn!(
+            dst.service = %target.service,
+            dst.addr = %address,
+            dst.gateway = instance.gateway_name(),
+            error = %format_args!("it {problem}"),
+            "endpoint avoided"
+        );
+        let peer = FailedPeer { datacenter: target.datacenter.as_deref(), ..FailedPeer::default() };
+        let outcome = Outcome::because(
+            Class::InstanceAvoided,
+            format_args!("the instance behind {instance} {problem}"),
+        );
+        self.state.failures.record_failure(Side::Outbound, &target.service, peer, &outcome);
     }
 
     /// Starts an attempt at a ready instance that has not `failed` the request. If all have, avoids
@@ -214,10 +248,10 @@ impl ClusterHandle {
         self.state.failures.record_failure(Side::Outbound, &active.service, peer, &outcome);
     }
 
-    /// Records an HTTP response for the passive health check, which may eject the instance.
-    pub(crate) fn record_response(&self, attempt: &Attempt, is_server_error: bool) {
+    /// Records an HTTP response for load balancing and the passive health check, which may eject the instance.
+    pub(crate) fn record_response(&self, attempt: &mut Attempt, reply: Reply) {
         let pause = self.current.borrow().as_ref().and_then(|cluster| {
-            cluster.record_response(attempt, is_server_error, Instant::now(), &mut rand::rng())
+            cluster.record_response(attempt, reply, Instant::now(), &mut rand::rng())
         });
         let Some(pause) = pause else { return };
         let Instance { host, port, .. } = &*attempt.instance;

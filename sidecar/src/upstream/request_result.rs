@@ -1,22 +1,36 @@
 //! Classifies the result of an HTTP request for the health of its instance.
 
-use http::{HeaderName, HeaderValue, Response};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use lictor_l7::pool::MAX_HTTP2_CONNECTIONS;
 use lictor_sidecar_base::outcome::Class;
 
-use super::{Failover, cluster::Attempt};
+use super::{
+    Failover,
+    cluster::{Attempt, Reply},
+};
 
 pub(crate) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// Maximum number of closed pooled connections that one request tries without blaming the instance.
 const MAX_STALE_CONNECTIONS: u32 = 3;
 
-/// Returns whether a response counts as a failure in passive health checks. The gRPC statuses are
-/// those that correspond to an HTTP server error.
-pub(crate) fn is_server_error<B>(response: &Response<B>) -> bool {
-    let grpc_status = response.headers().get(GRPC_STATUS).map(HeaderValue::as_bytes);
-    response.status().is_server_error()
-        || matches!(grpc_status, Some(b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
+impl Reply {
+    pub(crate) fn of<B>(response: &Response<B>) -> Self {
+        match response.status() {
+            StatusCode::TOO_MANY_REQUESTS => Self::Throttled,
+            status if status.is_server_error() => Self::ServerError,
+            _ => Self::of_grpc_status(response.headers()),
+        }
+    }
+
+    /// Reads headers or trailers. The gRPC statuses are those that correspond to 429 and 5xx.
+    pub(crate) fn of_grpc_status(headers: &HeaderMap) -> Self {
+        match headers.get(GRPC_STATUS).map(HeaderValue::as_bytes) {
+            Some(b"8") => Self::Throttled,
+            Some(b"2" | b"4" | b"12" | b"13" | b"14" | b"15") => Self::ServerError,
+            _ => Self::Served,
+        }
+    }
 }
 
 /// The connection on which a request has failed before it reached the instance.

@@ -31,6 +31,9 @@ pub enum Class {
     /// Calls go to a failover target, because healthy instances cannot be used. This is never the
     /// result of a call.
     FailedOver,
+    /// Calls avoid an instance that passes its checks, because it is slow or fails. This is never the
+    /// result of a call.
+    InstanceAvoided,
     /// The application cannot see its callers' addresses. This is never the result of a call.
     NoCallerAddress,
     /// The upstream is not supported, or the connection has no destination.
@@ -133,6 +136,7 @@ names! {
     NoEndpoints => "no_endpoints",
     ConnectFailed => "connect_failed",
     FailedOver => "failed_over",
+    InstanceAvoided => "instance_avoided",
     NoCallerAddress => "no_caller_address",
     Unsupported => "unsupported",
     NotReady => "not_ready",

@@ -11,6 +11,7 @@ use envoy_types::pb::{
                 cluster::{
                     ClusterDiscoveryType, CommonLbConfig, DiscoveryType, DnsLookupFamily,
                     EdsClusterConfig, LbConfig, LbPolicy, LeastRequestLbConfig, RingHashLbConfig,
+                    SlowStartConfig,
                 },
             },
             core::v3::{
@@ -31,10 +32,13 @@ use envoy_types::pb::{
         },
         r#type::v3::Percent,
     },
-    google::protobuf::{Any, Struct, UInt64Value},
+    google::protobuf::{Any, BoolValue, Struct, UInt64Value},
 };
 use lictor_api::{
-    mesh::v1::{self, Protocol, load_balancer::Policy},
+    mesh::{
+        DEFAULT_EJECTION_TIME, SLOW_START_TIME,
+        v1::{self, Protocol, load_balancer::Policy},
+    },
     peer_name,
 };
 use lictor_mesh::{
@@ -48,6 +52,7 @@ use crate::{
     anchors::Anchors,
     endpoints,
     message::{duration, from_stream, is_ip, number, pack, positive},
+    request::Features,
     resource::{Content, Group, Kind, Resource},
 };
 
@@ -73,6 +78,7 @@ pub(crate) struct UpstreamCluster<'a> {
     pub(crate) trust_domain: &'a str,
     pub(crate) datacenter: &'a str,
     pub(crate) anchors: &'a Anchors,
+    pub(crate) features: Features,
 }
 
 impl UpstreamCluster<'_> {
@@ -115,7 +121,8 @@ impl UpstreamCluster<'_> {
         let limits = &self.upstream.settings.limits;
         let (default_socket, transport_socket_matches) =
             endpoints::transport_sockets(self.cluster, self.anchors);
-        let (policy, lb_config) = load_balancer(self.cluster.load_balancer.unwrap_or_default());
+        let (policy, lb_config) =
+            load_balancer(self.cluster.load_balancer.unwrap_or_default(), self.ejects_one());
         let timeout = self.upstream.connect_timeout(self.cluster);
         proto!(envoy::Cluster {
             alt_stat_name: self.metrics_name(),
@@ -126,7 +133,7 @@ impl UpstreamCluster<'_> {
             common_lb_config: Some(proto!(CommonLbConfig {
                 // Any positive value makes Envoy use all endpoints once all are ejected.
                 healthy_panic_threshold: Some(proto!(Percent {
-                    value: if self.ejects_for_retries() { 1.0 } else { 0.0 },
+                    value: if self.ejects_for_retries() || self.ejects_one() { 1.0 } else { 0.0 },
                 })),
                 // Otherwise an endpoint that is ejected again gets calls for another second.
                 update_merge_window: duration(Duration::ZERO)
@@ -143,8 +150,22 @@ impl UpstreamCluster<'_> {
         self.protocol == Protocol::Tcp && self.upstream.settings.limits.outlier_detection.is_none()
     }
 
+    /// Returns whether server errors can eject one endpoint of any number. The only endpoint of a
+    /// target must not hand its calls to a failover target.
+    fn ejects_one(&self) -> bool {
+        let written = self.upstream.settings.limits.outlier_detection.as_ref();
+        let is_before_failover =
+            self.cluster.endpoints.len() == 1 && self.cluster.backup_target.is_some();
+        self.features.single_ejection
+            && self.protocol != Protocol::Tcp
+            && written.is_none_or(|settings| settings.max_ejection_percent != Some(0))
+            && !is_before_failover
+    }
+
     fn outlier_detection(&self) -> envoy::OutlierDetection {
-        let configured = outlier_detection(&self.upstream.settings.limits);
+        let mut configured = outlier_detection(&self.upstream.settings.limits);
+        configured.always_eject_one_host =
+            self.ejects_one().then(|| proto!(BoolValue { value: true }));
         if !self.ejects_for_retries() {
             return configured;
         }
@@ -307,7 +328,8 @@ fn outlier_detection(limits: &ClusterLimits) -> envoy::OutlierDetection {
     let ejection_time = settings.map(|it| it.base_ejection_time).filter(|it| !it.is_zero());
     proto!(envoy::OutlierDetection {
         consecutive_5xx: settings.and_then(|it| positive(it.max_failures)),
-        base_ejection_time: ejection_time.and_then(duration),
+        base_ejection_time: duration(ejection_time.unwrap_or(DEFAULT_EJECTION_TIME)),
+        max_ejection_time: ejection_time.map_or(duration(DEFAULT_EJECTION_TIME), |_| None),
         max_ejection_percent: settings.and_then(|it| number(it.max_ejection_percent?)),
         enforcing_consecutive_5xx: settings.and_then(|it| number(it.enforcing_percent?)),
         enforcing_success_rate: number(0),
@@ -315,9 +337,16 @@ fn outlier_detection(limits: &ClusterLimits) -> envoy::OutlierDetection {
     })
 }
 
-fn load_balancer(balancer: v1::LoadBalancer) -> (LbPolicy, Option<LbConfig>) {
+/// Without an ejection, least requests would prefer an endpoint that fails at once.
+fn load_balancer(balancer: v1::LoadBalancer, can_eject: bool) -> (LbPolicy, Option<LbConfig>) {
     let size = |value: u64| (value > 0).then_some(proto!(UInt64Value { value }));
     match balancer.policy() {
+        Policy::Default if can_eject => {
+            let slow_start =
+                proto!(SlowStartConfig { slow_start_window: duration(SLOW_START_TIME) });
+            let config = proto!(LeastRequestLbConfig { slow_start_config: Some(slow_start) });
+            (LbPolicy::LeastRequest, Some(LbConfig::LeastRequestLbConfig(config)))
+        }
         Policy::Default | Policy::RoundRobin => (LbPolicy::RoundRobin, None),
         Policy::Random => (LbPolicy::Random, None),
         Policy::Maglev => (LbPolicy::Maglev, None),

@@ -32,10 +32,19 @@ pub(crate) fn translate(id: &str, upstream: &Upstream, settings: &Settings) -> G
         if let Some(reason) = &cluster.rejection {
             group.report(format!("the upstream {id:?} cannot be used: {reason}"));
         }
-        let (name, Settings { trust_domain, datacenter, anchors, .. }) =
+        let (name, Settings { trust_domain, datacenter, anchors, features, .. }) =
             (cluster_name(id, target), settings);
-        UpstreamCluster { name, upstream, cluster, protocol, trust_domain, datacenter, anchors }
-            .translate(&mut group);
+        UpstreamCluster {
+            name,
+            upstream,
+            cluster,
+            protocol,
+            trust_domain,
+            datacenter,
+            anchors,
+            features: *features,
+        }
+        .translate(&mut group);
     }
     let mut dependents = Vec::new();
     if !resolved.routes.is_empty() {

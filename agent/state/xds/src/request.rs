@@ -108,6 +108,8 @@ pub(crate) struct Features {
     pub(crate) tcp_backoff: bool,
     /// Whether RBAC can match any kind of name in a certificate.
     pub(crate) typed_principals: bool,
+    /// Whether outlier detection can eject one endpoint beyond its percentage.
+    pub(crate) single_ejection: bool,
     /// Whether a cluster can have a Lua filter.
     pub(crate) cluster_scripts: bool,
     /// Whether it can connect to the application after an authorization check.
@@ -123,6 +125,7 @@ impl Features {
             sourced_metadata: since(33),
             tcp_backoff: since(34),
             typed_principals: since(36),
+            single_ejection: since(36),
             cluster_scripts: since(36),
             delayed_connections: since(37),
             direct_log_service: since(38),

@@ -12,7 +12,7 @@ use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
 use crate::upstream::{
     ClusterHandle, Failover,
-    cluster::{Attempt, Instance, Selection},
+    cluster::{Attempt, CallKind, Instance, Selection},
     connection::{Error, Timeouts, dial_tcp},
 };
 
@@ -26,7 +26,7 @@ pub(super) async fn connect(
     record.peer_datacenter = cluster.peer(None).and_then(|peer| peer.datacenter.clone());
     // The gateway cannot see that an application is down, so a choice by open connections would
     // prefer that instance.
-    let selection = Selection { defaults_to_round_robin: true, ..Selection::default() };
+    let selection = Selection { kind: CallKind::Passthrough, ..Selection::default() };
     let mut failover = Failover::begin(cluster, selection).await?;
     let (dns, timeouts) = (&cluster.state.dns, failover.timeouts);
     let connecting =

@@ -18,7 +18,8 @@ use crate::{
     l7::TrackedRequest,
     upstream::{
         ClusterHandle, Failover,
-        request_result::{ClosedConnection, StaleConnections, is_server_error},
+        cluster::Reply,
+        request_result::{ClosedConnection, StaleConnections},
     },
 };
 
@@ -59,22 +60,23 @@ impl Forwarding<'_> {
             }
             let is_reused = lease.is_reused;
             self.record.telemetry.set_destination(lease.address());
-            let attempt = &*self.record.attempt.insert(attempt);
+            let attempt = self.record.attempt.insert(attempt);
+            attempt.send_request(Instant::now());
             let SendError { is_unreached, reason } = match lease.send(request).await {
                 Ok(response) => {
                     attempt.succeeded(Instant::now());
-                    self.cluster.record_response(attempt, is_server_error(&response));
+                    self.cluster.record_response(attempt, Reply::of(&response));
                     return Ok(response);
                 }
                 Err(error) => error,
             };
-            let Some(attempt) = self.record.attempt.take() else { break };
+            let Some(mut attempt) = self.record.attempt.take() else { break };
             if let Some(failure) = self.upload.take_failure() {
                 return Err(failure);
             }
             failover.set_last_failure(&attempt.instance, Class::UpstreamReset, &reason);
             if !is_unreached {
-                self.cluster.record_response(&attempt, true);
+                self.cluster.record_response(&mut attempt, Reply::ServerError);
                 break;
             }
             let closed = ClosedConnection { is_reused, is_http2_application: self.is_http2 };

@@ -159,7 +159,7 @@ impl HostRequests {
         let endpoint =
             Endpoint { host, port, spiffe_id: None, weight: 1, pod: None, gateway: None };
         let mut target = Target::new(PASSTHROUGH_SERVICE.to_owned(), None, vec![endpoint]);
-        (target.ejection.max_percent, target.server_error_ejection.max_percent) = (0, 0);
+        (target.ejection.max_percent, target.server_error_ejection.max_percent) = (0, Some(0));
         let cluster = self.redirected.original.cluster.sibling(PASSTHROUGH_SERVICE);
         cluster.update(Some(&Arc::new(target)));
         let protocol =

@@ -36,8 +36,19 @@ pub(crate) struct Selection {
     pub(crate) only: Option<IpAddr>,
     /// The key for hash-based policies. Without a key, they choose at random.
     pub(crate) hash: Option<u64>,
-    /// Whether the default policy is round robin instead of least connections.
-    pub(crate) defaults_to_round_robin: bool,
+    pub(crate) kind: CallKind,
+}
+
+/// What a proxy knows about a call's result. It selects the default policy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum CallKind {
+    /// The less loaded of two instances gets it.
+    #[default]
+    Connection,
+    /// A TLS connection that a gateway passes through. Instances take turns.
+    Passthrough,
+    /// See [`super::adaptive`].
+    Request,
 }
 
 /// The inputs of one choice.
@@ -93,11 +104,10 @@ impl Group {
         is_listed(instance, &self.instances)
     }
 
-    /// Returns whether one more ejection for server errors stays within `max_percent`.
-    pub(super) fn has_room_for_ejection(&self, max_percent: u32, now: Instant) -> bool {
+    /// Returns the number of instances that are ejected for server errors, and of all instances.
+    pub(super) fn count_ejections(&self, now: Instant) -> (usize, usize) {
         let is_ejected = |at: &usize| self.instances[*at].health().server_errors.is_ejected(now);
-        let ejected = self.weighted_positions().filter(is_ejected).count();
-        (ejected + 1) * 100 <= self.weighted_positions().count() * max_percent as usize
+        (self.weighted_positions().filter(is_ejected).count(), self.weighted_positions().count())
     }
 
     /// Returns whether every instance is ejected for server errors.
@@ -121,9 +131,9 @@ impl Group {
         if self.is_vacant() || context.attempts >= MAX_ATTEMPTS {
             return None;
         }
-        let Selection { hash, defaults_to_round_robin, .. } = context.selection;
+        let Selection { hash, kind, .. } = context.selection;
         let chosen = match (context.target.balancing, hash) {
-            (Balancing::Default, _) if !defaults_to_round_robin => {
+            (Balancing::Default, _) if kind == CallKind::Connection => {
                 self.pick_least_loaded(2, context, rng)
             }
             (Balancing::LeastRequest { choice_count }, _) => {
@@ -132,9 +142,14 @@ impl Group {
             // A retry takes no turn. Otherwise every first attempt would go to the failing one of
             // two instances.
             (Balancing::Default | Balancing::RoundRobin, _) if context.attempts == 0 => {
-                let weights = (0..self.instances.len()).map(|at| self.weight(at));
-                let round_robin = self.round_robin.get_or_init(|| RoundRobin::new(weights, rng));
-                self.keep_or_redraw(self.ticket_owner(round_robin.next_ticket()), context, rng)
+                let ticket = self.round_robin(rng).next_ticket();
+                self.keep_or_redraw(self.ticket_owner(ticket), context, rng)
+            }
+            (Balancing::Default, _)
+                if kind == CallKind::Request
+                    && let Some(drawn) = self.draw_unavoided(context, rng) =>
+            {
+                Some(drawn)
             }
             (Balancing::RingHash { min_size, max_size }, Some(hash)) => {
                 let build = || HashTable::ring(self.hash_members(), min_size, max_size);
@@ -150,6 +165,58 @@ impl Group {
             }
         };
         chosen.map(|at| &self.instances[at])
+    }
+
+    fn round_robin(&self, rng: &mut impl Rng) -> &RoundRobin {
+        let weights = (0..self.instances.len()).map(|at| self.weight(at));
+        self.round_robin.get_or_init(|| RoundRobin::new(weights, rng))
+    }
+
+    /// Returns the position of the instance whose turn it is. The group must not be vacant.
+    pub(super) fn next_shuffled_turn(
+        &self,
+        context: &PickContext<'_>,
+        rng: &mut impl Rng,
+    ) -> Option<usize> {
+        let ticket = self.round_robin(rng).next_shuffled_ticket();
+        self.keep_or_redraw(self.ticket_owner(ticket), context, rng)
+    }
+
+    /// Scans the list, and draws a ready instance that the default policy does not avoid.
+    pub(super) fn draw_unavoided(
+        &self,
+        context: &PickContext<'_>,
+        rng: &mut impl Rng,
+    ) -> Option<usize> {
+        let positions = Vec::from_iter(self.weighted_positions().filter(|at| {
+            self.is_available(*at, context)
+                && self.instances[*at].responses().is_none_or(|responses| !responses.is_avoided())
+        }));
+        if positions.is_empty() { None } else { self.draw_from(&positions, rng) }
+    }
+
+    /// Draws one position other than `at`, and returns it if its instance can take a call.
+    pub(super) fn draw_other(
+        &self,
+        at: usize,
+        context: &PickContext<'_>,
+        rng: &mut impl Rng,
+    ) -> Option<usize> {
+        let count = self.instances.len();
+        let other = (count > 1).then(|| (at + rng.random_range(1..count)) % count)?;
+        (self.weight(other) > 0 && self.is_available(other, context)).then_some(other)
+    }
+
+    /// Returns each instance with a weight above 0. The group must not be vacant.
+    pub(super) fn instances_from_random_start<R: Rng>(
+        &self,
+        rng: &mut R,
+    ) -> impl Iterator<Item = &Arc<Instance>> + use<'_, R> {
+        let (count, start) = (self.instances.len(), rng.random_range(0..self.instances.len()));
+        (start..count)
+            .chain(0..start)
+            .filter(|at| self.weight(*at) > 0)
+            .map(|at| &self.instances[at])
     }
 
     /// Returns `selected` if the attempt may use it, and a random candidate otherwise.
@@ -238,7 +305,7 @@ impl Group {
             untried.partition(|at| self.instances[*at].health().is_ready(now));
         let needed = if attempts == 0 {
             let count = positions.len() + ejected.len();
-            (count - count * target.ejection.max_percent as usize / 100).max(1)
+            count.saturating_sub(max_ejections(count, target.ejection.max_percent)).max(1)
         } else {
             usize::from(attempts < MAX_ATTEMPTS_WHEN_EJECTED)
         };
@@ -309,6 +376,11 @@ impl Group {
     fn total_weight(&self) -> u64 {
         self.shares.last().copied().unwrap_or_default()
     }
+}
+
+/// Returns how many of `count` instances may be ejected: at least one, unless `percent` is 0.
+pub(super) fn max_ejections(count: usize, percent: u32) -> usize {
+    (count * percent as usize / 100).max(usize::from(percent > 0))
 }
 
 /// Draws two different numbers below `count`. Returns `(0, 0)` if `count` is 1.

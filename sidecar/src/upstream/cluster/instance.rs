@@ -3,9 +3,9 @@
 //! An attempt counts from its start. Otherwise an instance that drops packets would look idle.
 
 use std::{
-    fmt,
+    fmt, mem,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -15,7 +15,11 @@ use lictor_api::SpiffeId;
 use lictor_sidecar_base::target::{Endpoint, GatewayHop, PodEndpoint};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{health::InstanceHealth, pools::Pools};
+use super::{
+    health::InstanceHealth,
+    pools::Pools,
+    responses::{Reply, Responses, SentRequest},
+};
 use crate::upstream::handshake_limit::HandshakeLimit;
 
 /// The range of [`Instance::expected_response_time`].
@@ -45,6 +49,10 @@ pub(crate) struct Instance {
     connect_millis: AtomicU32,
     attempts: AtomicUsize,
     health: Mutex<InstanceHealth>,
+    /// Set if the instance has joined a running service.
+    pub(super) joined: Option<Instant>,
+    /// Created by the first request, because most instances of a transparent proxy get none.
+    responses: OnceLock<Box<Mutex<Responses>>>,
 }
 
 /// One attempt to send a connection or request to an instance. The value is kept until the
@@ -55,7 +63,26 @@ pub(crate) struct Attempt {
     pub(crate) began: Instant,
     /// Whether the instance belongs to a failover target.
     pub(crate) is_failover: bool,
+    /// An instance that the choice of this one has found to be lastingly slow or failing.
+    pub(crate) avoided: Option<Box<AvoidedInstance>>,
     pool_turn: u8,
+    request: Option<SentRequest>,
+    /// Whether `request` waits for its response.
+    is_waiting: bool,
+}
+
+/// An instance whose problem has outlasted several trials.
+#[derive(Debug)]
+pub(crate) struct AvoidedInstance {
+    pub(crate) instance: Arc<Instance>,
+    pub(crate) last_trial: TrialResult,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TrialResult {
+    Failed,
+    Unanswered,
+    Slow(Duration),
 }
 
 /// Identifies an instance across endpoint updates. The key includes the identity, so mTLS and
@@ -103,6 +130,8 @@ impl Instance {
             connect_millis: AtomicU32::new(0),
             attempts: AtomicUsize::new(0),
             health: Mutex::default(),
+            joined: None,
+            responses: OnceLock::new(),
         }
     }
 
@@ -147,6 +176,20 @@ impl Instance {
     pub(crate) fn health(&self) -> MutexGuard<'_, InstanceHealth> {
         self.health.lock()
     }
+
+    /// Returns `None` before the first HTTP request.
+    pub(super) fn responses(&self) -> Option<MutexGuard<'_, Responses>> {
+        self.responses.get().map(|responses| responses.lock())
+    }
+
+    pub(super) fn track_responses(&self, now: Instant) -> MutexGuard<'_, Responses> {
+        self.responses.get_or_init(|| Box::new(Mutex::new(Responses::new(now)))).lock()
+    }
+
+    /// Makes the instance start slowly, from `joined` on.
+    pub(super) fn with_start(self, joined: Option<Instant>) -> Self {
+        Self { joined, ..self }
+    }
 }
 
 impl fmt::Display for Instance {
@@ -163,7 +206,39 @@ impl Attempt {
         instance.attempts.fetch_add(1, Relaxed);
         instance.health().begin(now);
         let pool_turn = instance.pools.begin_attempt(now).try_into().unwrap_or_default();
-        Self { instance: Arc::clone(instance), began: now, is_failover: false, pool_turn }
+        Self {
+            instance: Arc::clone(instance),
+            began: now,
+            is_failover: false,
+            avoided: None,
+            pool_turn,
+            request: None,
+            is_waiting: false,
+        }
+    }
+
+    /// Starts to measure the response time. The time to connect is not part of it.
+    pub(crate) fn send_request(&mut self, now: Instant) {
+        (self.request, self.is_waiting) =
+            (Some(self.instance.track_responses(now).send(now)), true);
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.is_waiting
+    }
+
+    /// Ends the wait for the response's headers. `None` means that the caller has left.
+    pub(crate) fn end_wait(&mut self, reply: Option<Reply>, now: Instant) {
+        if let Some(request) = self.request.filter(|_| mem::take(&mut self.is_waiting)) {
+            self.instance.track_responses(now).end(request, reply, now);
+        }
+    }
+
+    /// Records that the trailers of a successful response report a failure of the instance.
+    pub(crate) fn fail_after_headers(&self) {
+        if let Some((request, mut responses)) = self.request.zip(self.instance.responses()) {
+            responses.fail_after_headers(request);
+        }
     }
 
     /// Returns the maximum number of retries at this endpoint. It is zero unless the endpoint is a
@@ -193,5 +268,9 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         self.instance.attempts.fetch_sub(1, Relaxed);
+        // An attempt that has not reached its instance leaves no sample.
+        if let Some(request) = self.request {
+            self.end_wait(None, request.at);
+        }
     }
 }

@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use rand::{Rng, RngExt as _};
 
 const INVERSE_GOLDEN_RATIO: f64 = 0.618_033_988_749_895;
+/// The same as a fraction of 2^64.
+const INVERSE_GOLDEN_RATIO_BITS: u64 = 0x9e37_79b9_7f4a_7c15;
 
 #[derive(Debug)]
 pub(super) struct RoundRobin {
@@ -32,14 +34,27 @@ impl RoundRobin {
         while greatest_common_divisor(step, round_length) != 1 {
             step += 1;
         }
-        let turn = AtomicU64::new(rng.random_range(0..round_length));
+        let turn = AtomicU64::new(rng.random::<u32>().into());
         Self { weight_unit, round_length, step, turn }
     }
 
     /// Returns the next ticket, which is below the sum of the weights.
     pub(super) fn next_ticket(&self) -> u64 {
-        let turn = u128::from(self.turn.fetch_add(1, Relaxed));
-        (turn * u128::from(self.step) % u128::from(self.round_length)) as u64 * self.weight_unit
+        self.ticket(self.turn.fetch_add(1, Relaxed))
+    }
+
+    /// Like [`Self::next_ticket`], but each round starts elsewhere. Otherwise a caller that repeats
+    /// a sequence of requests could send all slow ones to the same instance.
+    pub(super) fn next_shuffled_ticket(&self) -> u64 {
+        let turn = self.turn.fetch_add(1, Relaxed);
+        let fraction = (turn / self.round_length).wrapping_mul(INVERSE_GOLDEN_RATIO_BITS);
+        let offset = (u128::from(fraction) * u128::from(self.round_length)) >> u64::BITS;
+        self.ticket(turn + offset as u64)
+    }
+
+    fn ticket(&self, turn: u64) -> u64 {
+        let position = u128::from(turn) * u128::from(self.step) % u128::from(self.round_length);
+        position as u64 * self.weight_unit
     }
 }
 

@@ -8,9 +8,6 @@ use std::time::{Duration, Instant};
 
 use lictor_sidecar_base::target::ServerErrorEjection;
 
-/// Limit for the duration of repeated ejections, unless the first ejection is longer.
-const MAX_EJECTION_TIME: Duration = Duration::from_secs(300);
-
 /// The server errors and resulting ejections of one instance.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct ServerErrors {
@@ -45,6 +42,10 @@ impl ServerErrors {
         has_reached_limit
     }
 
+    pub(super) fn end_ejection(&mut self, now: Instant) {
+        self.ejected_until = self.ejected_until.map(|until| until.min(now));
+    }
+
     /// Ejects the instance and returns the duration, or `None` if it is already ejected.
     pub(super) fn eject(&mut self, rules: ServerErrorEjection, now: Instant) -> Option<Duration> {
         if self.is_ejected(now) {
@@ -55,8 +56,7 @@ impl ServerErrors {
         let canceled = in_service.as_millis() / rules.base_time.as_millis().max(1);
         let recent = self.ejections.saturating_sub(u32::try_from(canceled).unwrap_or(u32::MAX));
         self.ejections = recent.saturating_add(1);
-        let limit = MAX_EJECTION_TIME.max(rules.base_time);
-        let duration = rules.base_time.saturating_mul(self.ejections).min(limit);
+        let duration = rules.base_time.saturating_mul(self.ejections).min(rules.max_time);
         self.ejected_until = Some(now + duration);
         Some(duration)
     }

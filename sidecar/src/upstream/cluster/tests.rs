@@ -1,13 +1,15 @@
+mod adaptive;
 mod backup;
 mod datacenters;
 mod gateways;
 mod passive_checks;
 mod policies;
+mod simulation;
 
 use std::net::SocketAddr;
 
 use lictor_api::SpiffeId;
-use lictor_sidecar_base::target::{Balancing, Ejection, ServerErrorEjection};
+use lictor_sidecar_base::target::{Ejection, ServerErrorEjection};
 use proptest::prelude::*;
 use rand::{SeedableRng as _, rngs::StdRng};
 

@@ -79,13 +79,15 @@ pub struct FailedPeer<'a> {
 impl Failure {
     /// Returns the fields that identify an entry. A new failure replaces an older failure with the
     /// same key. A degraded state has its own entry, so that failed calls do not hide it.
-    fn key(&self) -> (Side, &str, &str, &str, bool) {
+    fn key(&self) -> (Side, &str, &str, &str, Option<Class>) {
         (
             self.side,
             &self.service,
             &self.identity,
             &self.datacenter,
-            matches!(self.class, Class::FailedOver | Class::NoCallerAddress),
+            Some(self.class).filter(|class| {
+                matches!(class, Class::FailedOver | Class::InstanceAvoided | Class::NoCallerAddress)
+            }),
         )
     }
 

@@ -15,7 +15,7 @@ type Check = fn(&mut Shop);
 pub(super) const CHECKS: &[(&str, &str, Check)] = &[
     ("traffic/routing.md", "Route requests", billing_requests_are_rewritten),
     ("traffic/load-balancing.md", "Failover", backup_replaces_a_failed_service),
-    ("traffic/load-balancing.md", "Load balancing", user_stays_on_one_instance),
+    ("traffic/load-balancing.md", "Sticky sessions", user_stays_on_one_instance),
     ("traffic/canaries.md", "1. Label the versions", label_the_running_version),
     ("traffic/canaries.md", "2. Define the subsets", new_version_gets_no_requests),
     ("traffic/canaries.md", "3. Split the requests", canary_gets_a_share_while_healthy),

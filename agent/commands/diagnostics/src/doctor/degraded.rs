@@ -1,11 +1,11 @@
-//! The checks of `lictor doctor` for calls that go to a failover target although the catalog is
-//! healthy, or that hide their caller's address. These calls succeed, so live traffic shows no errors.
+//! The checks of `lictor doctor` for calls that avoid healthy instances, or that hide their
+//! caller's address. These calls succeed, so live traffic shows no errors.
 
 use std::collections::BTreeMap;
 
 use lictor_api::{
     client::Client,
-    mesh::{FAILED_OVER, NO_CALLER_ADDRESS},
+    mesh::{FAILED_OVER, INSTANCE_AVOIDED, NO_CALLER_ADDRESS},
 };
 
 use crate::diagnosis::{
@@ -17,14 +17,38 @@ use crate::diagnosis::{
 
 const SUBJECT: &str = "failover";
 const MAX_LISTED_SERVICES: usize = 5;
-const ADVICE: &str = "check the preferred applications and the network to them; the lines \
-                      'endpoint ejected' in the proxy's log have details";
+
+/// A way in which calls bypass instances that pass their checks.
+struct Detour {
+    /// The result with which proxies report it.
+    result: &'static str,
+    subject: &'static str,
+    /// What the calls did.
+    effect: &'static str,
+    advice: &'static str,
+}
+
+const DETOURS: [Detour; 2] = [
+    Detour {
+        result: FAILED_OVER,
+        subject: SUBJECT,
+        effect: "went to a failover target",
+        advice: "check the preferred applications and the network to them; the lines \
+                 'endpoint ejected' in the proxy's log have details",
+    },
+    Detour {
+        result: INSTANCE_AVOIDED,
+        subject: "balancing",
+        effect: "avoided an instance",
+        advice: "check that instance's application and machine; the lines \
+                 'endpoint avoided' in the proxy's log list all such instances",
+    },
+];
 
 pub(super) async fn fetch(client: &Client) -> Evidence<ProblemList> {
     fetch_evidence(client, PROBLEMS_PATH, &[("failover", ""), ("caller-address", "")]).await
 }
 
-/// Returns one finding for each destination, up to a limit.
 pub(super) fn findings(failovers: &Evidence<ProblemList>) -> Vec<Finding> {
     let list = match failovers {
         Ok(Some(visible)) => &visible.value,
@@ -34,26 +58,31 @@ pub(super) fn findings(failovers: &Evidence<ProblemList>) -> Vec<Finding> {
             return vec![Finding { text, ..Finding::unknown(SUBJECT, missing) }];
         }
     };
+    let detours = DETOURS.iter().flat_map(|detour| detour_findings(list, detour));
+    detours.chain(caller_address_finding(list)).collect()
+}
+
+/// Returns one finding for each destination, up to a limit.
+fn detour_findings(list: &ProblemList, detour: &Detour) -> Vec<Finding> {
+    let Detour { result, subject, effect, advice } = *detour;
     let mut by_service = BTreeMap::new();
     for proxy in &list.proxies {
         // COMPAT: an older server ignores the parameter, and lists Envoy's problems.
-        for failure in proxy.failures.iter().filter(|failure| failure.result == FAILED_OVER) {
+        for failure in proxy.failures.iter().filter(|failure| failure.result == result) {
             by_service.entry(&failure.service).or_insert_with(|| proxy.describe(failure));
         }
     }
-    let warn = |text: String, mend: &str| Finding::new(Verdict::Warning, SUBJECT, text, mend);
+    let warn = |text: String, mend: &str| Finding::new(Verdict::Warning, subject, text, mend);
     let mut findings = Vec::new();
     for (service, cause) in by_service.iter().take(MAX_LISTED_SERVICES) {
         let service = reported_line(service);
-        let text =
-            format!("calls to {service} went to a failover target in the last minute; {cause}");
-        findings.push(warn(text, ADVICE));
+        let text = format!("calls to {service} {effect} in the last minute; {cause}");
+        findings.push(warn(text, advice));
     }
     if let more @ 1.. = by_service.len() - findings.len() {
-        let text = format!("calls to {more} more services went to a failover target");
+        let text = format!("calls to {more} more services {effect}");
         findings.push(warn(text, &format!("GET {PROBLEMS_PATH}?failover lists them")));
     }
-    findings.extend(caller_address_finding(list));
     findings
 }
 
@@ -93,6 +122,13 @@ mod tests {
         assert_eq!(texts(FAILED_OVER, &["db", "db"]), [expected]);
         let many = texts(FAILED_OVER, &["a", "b", "c", "d", "e", "f", "g"]);
         assert_eq!(many[5..], ["calls to 2 more services went to a failover target"]);
+    }
+
+    #[test]
+    fn avoided_instance_is_no_failover() {
+        let expected = "calls to db avoided an instance in the last minute; the proxy web-proxy \
+                        on n1: refused";
+        assert_eq!(texts(INSTANCE_AVOIDED, &["db"]), [expected]);
     }
 
     #[test]

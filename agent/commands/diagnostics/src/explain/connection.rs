@@ -9,6 +9,7 @@ use lictor_api::{
 use super::{
     catalog::stopped_sidecar_advice,
     facts::{CatalogEntries, ConnectionFailure, ExplainFacts, address},
+    failover::avoided_instance,
     routing::recent_failover,
 };
 use crate::diagnosis::{
@@ -163,7 +164,8 @@ pub(super) fn connection_failure_findings(facts: &ExplainFacts) -> Vec<Finding> 
         findings.extend(uncounted_failure(facts).map(|it| failure_finding(it, facts.now)));
     }
     if findings.iter().all(|it| it.verdict == Verdict::Ok) {
-        findings.extend(recent_failover(facts).map(|it| failure_finding(it, facts.now)));
+        let detour = recent_failover(facts).or_else(|| avoided_instance(facts));
+        findings.extend(detour.map(|report| failure_finding(report, facts.now)));
     }
     findings
 }
@@ -230,11 +232,15 @@ fn failure_finding(failure: &ConnectionFailure, now: i64) -> Finding {
     let what = if result == Class::Unsupported.as_str() { "an upstream" } else { "a connection" };
     let text = match Class::parse(result) {
         Some(Class::FailedOver) => format!("{ago} ago a proxy of the source failed over: {error}"),
+        Some(Class::InstanceAvoided) => {
+            format!("{ago} ago the source avoided an instance: {error}")
+        }
         _ => format!("{ago} ago {what}{peer} failed: {result}: {error}"),
     };
     let mend = match Class::parse(result) {
         Some(Class::DialFailed) => "start the application there, or correct its port",
         Some(Class::FailedOver) => "run lictor doctor, which names the proxy",
+        Some(Class::InstanceAvoided) => "check that instance's application and machine",
         Some(Class::Unsupported) => {
             "correct that upstream, or the permissions of the sidecar's token"
         }

@@ -2,7 +2,7 @@
 //! succeed, so neither the catalog nor the traffic step shows the cause.
 
 use lictor_api::{
-    mesh::{FAILED_OVER, MAX_FAILOVER_AGE_SECONDS},
+    mesh::{FAILED_OVER, INSTANCE_AVOIDED, MAX_FAILOVER_AGE_SECONDS},
     types::explain::ExplainedSplit,
 };
 
@@ -13,7 +13,7 @@ pub(super) fn of_split<'a>(
     split: &ExplainedSplit,
 ) -> Option<&'a ConnectionFailure> {
     let active = split.active().filter(|_| split.targets.len() > 1)?;
-    reports(facts).find(|it| {
+    reports(facts, FAILED_OVER).find(|it| {
         it.service.eq_ignore_ascii_case(&active.service)
             && it
                 .peer_datacenter
@@ -23,13 +23,18 @@ pub(super) fn of_split<'a>(
 }
 
 pub(super) fn of_destination(facts: &ExplainFacts) -> Option<&ConnectionFailure> {
-    reports(facts).find(|it| facts.is_destination(&it.service))
+    reports(facts, FAILED_OVER).find(|it| facts.is_destination(&it.service))
 }
 
-fn reports(facts: &ExplainFacts) -> impl Iterator<Item = &ConnectionFailure> {
+/// Returns the report that the source avoids a slow or failing instance of the destination.
+pub(super) fn avoided_instance(facts: &ExplainFacts) -> Option<&ConnectionFailure> {
+    reports(facts, INSTANCE_AVOIDED).find(|report| facts.is_destination(&report.service))
+}
+
+fn reports<'a>(
+    facts: &'a ExplainFacts,
+    result: &'static str,
+) -> impl Iterator<Item = &'a ConnectionFailure> {
     let oldest = facts.now - MAX_FAILOVER_AGE_SECONDS;
-    facts
-        .reported
-        .iter()
-        .filter(move |it| it.result == FAILED_OVER && it.timestamp_seconds >= oldest)
+    facts.reported.iter().filter(move |it| it.result == result && it.timestamp_seconds >= oldest)
 }

@@ -1,27 +1,31 @@
 use super::*;
 
-const BASE_TIME: Duration = Duration::from_secs(30);
+const BASE_TIME: Duration = Duration::from_secs(20);
 
 fn http_cluster(instance_count: u16, rules: ServerErrorEjection) -> TestCluster {
     let endpoints: Vec<_> = (1..=instance_count).map(|port| (port, 1)).collect();
     let mut setup = TestCluster::new(&endpoints);
     setup.change_target(|target| {
         target.server_error_ejection = rules;
-        target.ejection.max_percent = rules.max_percent.max(50);
+        target.ejection.max_percent = rules.max_percent.unwrap_or(50);
+        target.balancing = Balancing::RoundRobin;
     });
-    setup.selection.defaults_to_round_robin = true;
+    setup.selection.kind = CallKind::Request;
     setup
 }
 
 fn rules_with_percent(max_percent: u32) -> ServerErrorEjection {
-    ServerErrorEjection { max_percent, ..ServerErrorEjection::default() }
+    let (max_percent, max_time) = (Some(max_percent), BASE_TIME * 10);
+    ServerErrorEjection { max_percent, max_time, ..ServerErrorEjection::default() }
 }
 
 /// Simulates a request that connects to the instance at `port` and gets a response.
 fn respond(setup: &mut TestCluster, port: usize, is_server_error: bool) -> Option<Duration> {
-    let attempt = Attempt::begin(&setup.cluster.primary.instances[port - 1], setup.now);
+    let mut attempt = Attempt::begin(setup.cluster.instances().nth(port - 1).unwrap(), setup.now);
+    let reply = if is_server_error { Reply::ServerError } else { Reply::Served };
+    attempt.send_request(setup.now);
     attempt.succeeded(setup.now);
-    setup.cluster.record_response(&attempt, is_server_error, setup.now, &mut setup.rng)
+    setup.cluster.record_response(&mut attempt, reply, setup.now, &mut setup.rng)
 }
 
 /// Simulates five server errors, and returns the result of the last one.
@@ -33,7 +37,7 @@ fn fail_five_times(setup: &mut TestCluster, port: usize) -> Option<Duration> {
 }
 
 #[test]
-fn five_consecutive_errors_eject_an_instance_for_30_seconds() {
+fn five_consecutive_errors_eject_an_instance_for_20_seconds() {
     let mut setup = http_cluster(10, ServerErrorEjection::default());
     for is_server_error in [true, true, true, true, false] {
         assert_eq!(respond(&mut setup, 1, is_server_error), None);
@@ -46,13 +50,41 @@ fn five_consecutive_errors_eject_an_instance_for_30_seconds() {
 }
 
 #[test]
-fn ejections_never_exceed_the_percentage() {
-    for (instance_count, max_percent, expected) in [(2, 10, 0), (2, 50, 1), (19, 10, 1), (3, 0, 0)]
+fn percentage_limits_ejections_but_allows_one() {
+    for (instance_count, max_percent, expected) in
+        [(1, 10, 0), (2, 10, 1), (2, 50, 1), (19, 10, 1), (3, 0, 0)]
     {
         let mut setup = http_cluster(instance_count, rules_with_percent(max_percent));
         let ports = 1..=usize::from(instance_count);
         let ejected = ports.filter_map(|port| fail_five_times(&mut setup, port)).count();
         assert_eq!(ejected, expected, "{instance_count} instances at {max_percent}%");
+    }
+}
+
+#[test]
+fn default_ejection_does_not_grow_and_needs_a_better_instance() {
+    let mut setup = http_cluster(3, ServerErrorEjection::default());
+    for _ in 0..3 {
+        assert_eq!(fail_five_times(&mut setup, 1), Some(BASE_TIME));
+        assert!(!setup.count_picks(30).contains_key(&1));
+        setup.advance_clock(BASE_TIME);
+    }
+    for port in [1, 2, 3].repeat(20) {
+        assert_eq!(respond(&mut setup, port, true), None);
+    }
+}
+
+#[test]
+fn only_instance_is_ejected_for_another_locality_but_not_for_a_failover_target() {
+    for (backup_target, expected) in [(None, 2), (Some("standby"), 1)] {
+        let mut setup = http_cluster(1, ServerErrorEjection::default());
+        setup.change_target(|target| {
+            target.backup_endpoints = weighted_endpoints(&[(2, 1)]);
+            target.active_target = Some(whole_service("web", None));
+            target.backup_target = backup_target.map(|service| whole_service(service, None));
+        });
+        fail_five_times(&mut setup, 1);
+        assert_eq!(setup.pick().instance.port, expected);
     }
 }
 

@@ -8,7 +8,7 @@ const KEY_COUNT: u64 = 2_000;
 fn balanced_cluster(balancing: Balancing, endpoints: &[(u16, u32)]) -> TestCluster {
     let mut setup = TestCluster::new(endpoints);
     setup.change_target(|target| target.balancing = balancing);
-    setup.selection.defaults_to_round_robin = true;
+    setup.selection.kind = CallKind::Request;
     setup
 }
 
@@ -23,7 +23,8 @@ fn ports_by_key(setup: &mut TestCluster, tried: &[Arc<Instance>]) -> Vec<u16> {
 
 #[test]
 fn requests_follow_weights_exactly_in_each_round() {
-    let mut setup = balanced_cluster(Balancing::Default, &[(1, 100), (2, 0), (3, 300), (4, 600)]);
+    let mut setup =
+        balanced_cluster(Balancing::RoundRobin, &[(1, 100), (2, 0), (3, 300), (4, 600)]);
     for _ in 0..3 {
         assert_eq!(setup.count_picks(10), BTreeMap::from([(1, 1), (3, 3), (4, 6)]));
     }
@@ -32,7 +33,7 @@ fn requests_follow_weights_exactly_in_each_round() {
 #[test]
 fn round_robin_interleaves_heavy_instances_and_applies_to_tcp() {
     let mut setup = balanced_cluster(Balancing::RoundRobin, &[(1, 100), (2, 101)]);
-    setup.selection.defaults_to_round_robin = false;
+    setup.selection.kind = CallKind::Connection;
     let ports: Vec<u16> = (0..201).map(|_| setup.pick().instance.port).collect();
     assert_eq!(ports.iter().filter(|port| **port == 1).count(), 100);
     assert!(ports.chunk_by(|a, b| a == b).all(|run| run.len() <= 2), "{ports:?}");
@@ -50,7 +51,7 @@ fn round_robin_starts_at_a_random_instance() {
 
 #[test]
 fn retry_does_not_take_a_round_robin_turn() {
-    let mut setup = balanced_cluster(Balancing::Default, &[(1, 1), (2, 1)]);
+    let mut setup = balanced_cluster(Balancing::RoundRobin, &[(1, 1), (2, 1)]);
     let first = Arc::clone(&setup.pick().instance);
     let retry = setup.pick_untried(std::slice::from_ref(&first)).unwrap();
     assert_ne!(retry.instance.port, first.port);

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use lictor_api::{
     NodeName, ServiceName,
     mesh::{
-        FAILED_OVER, MAX_FAILOVER_AGE_SECONDS, NO_CALLER_ADDRESS, is_config_problem,
-        v1::ConnectionFailure,
+        FAILED_OVER, INSTANCE_AVOIDED, MAX_FAILOVER_AGE_SECONDS, NO_CALLER_ADDRESS,
+        is_config_problem, v1::ConnectionFailure,
     },
 };
 use lictor_core::{
@@ -60,7 +60,10 @@ pub(crate) async fn sidecar_problems(cx: Context, request: Request) -> Result<Re
             let oldest = Timestamp::now().as_second() - MAX_FAILOVER_AGE_SECONDS;
             let is_problem = |failure: &ConnectionFailure| match wants_failovers {
                 _ if failure.result == NO_CALLER_ADDRESS => request.has("caller-address"),
-                true => failure.result == FAILED_OVER && failure.time >= oldest,
+                true => {
+                    [FAILED_OVER, INSTANCE_AVOIDED].contains(&&*failure.result)
+                        && failure.time >= oldest
+                }
                 false => is_config_problem(&failure.result),
             };
             let reports = cx.server()?.sidecar_problem_reports(service, is_problem).into_iter();
