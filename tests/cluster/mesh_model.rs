@@ -5,6 +5,7 @@
 //! traffic, and [`exclusions`] lists the known differences.
 
 mod application;
+mod balancing;
 mod callers;
 mod catalog;
 mod client;

@@ -22,11 +22,14 @@ use tokio::{
     net::{TcpListener, TcpStream},
     sync::watch,
     task::{JoinHandle, JoinSet},
-    time::interval,
+    time::{interval, sleep},
 };
 use tokio_stream::{Stream, StreamExt as _, wrappers::IntervalStream};
 
-use super::topology::{Instance, Protocol};
+use super::{
+    balancing::{Defect, SLOW_RESPONSE_TIME},
+    topology::{Instance, Protocol},
+};
 
 const STREAM_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -37,6 +40,7 @@ pub(super) struct Application {
     machine: Local,
     task: JoinHandle<()>,
     pub(super) is_hung: watch::Sender<bool>,
+    pub(super) defect: watch::Sender<Option<Defect>>,
     /// A local address, and the time from which its HTTP requests fail.
     pub(super) retired: watch::Sender<Option<(IpAddr, Instant)>>,
 }
@@ -47,22 +51,30 @@ impl Application {
         let machine = machine.local();
         let listener = machine.run(TcpListener::bind(address)).unwrap();
         let (is_hung, hang) = watch::channel(false);
+        let (defect, defects) = watch::channel(None);
         let (retired, retirement) = watch::channel(None);
         let task = machine.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 while connections.try_join_next().is_some() {}
-                connections.spawn(serve(stream, instance, hang.clone(), retirement.clone()));
+                connections.spawn(serve(
+                    stream,
+                    instance,
+                    hang.clone(),
+                    defects.clone(),
+                    retirement.clone(),
+                ));
             }
         });
-        Self { machine, task, is_hung, retired }
+        Self { machine, task, is_hung, defect, retired }
     }
 
     /// Starts an unrelated program, which closes every connection.
     pub(super) fn close_all(machine: &Machine, listener: TcpListener) -> Self {
         let machine = machine.local();
         let task = machine.spawn(async move { while listener.accept().await.is_ok() {} });
-        Self { machine, task, is_hung: watch::Sender::default(), retired: watch::Sender::default() }
+        let (is_hung, defect, retired) = Default::default();
+        Self { machine, task, is_hung, defect, retired }
     }
 
     /// Closes the port and all connections.
@@ -76,6 +88,7 @@ async fn serve(
     stream: TcpStream,
     instance: Instance,
     mut hang: watch::Receiver<bool>,
+    defect: watch::Receiver<Option<Defect>>,
     retired: watch::Receiver<Option<(IpAddr, Instant)>>,
 ) -> anyhow::Result<()> {
     hang.wait_for(|is_hung| !is_hung || instance.0.protocol() != Protocol::Tcp).await?;
@@ -84,7 +97,13 @@ async fn serve(
     let service = service_fn(move |request| {
         let is_retired =
             retired.borrow().is_some_and(|(ip, at)| ip == local && at < Instant::now());
-        respond(request, instance, hang.clone(), if is_retired { 410 } else { 200 })
+        respond(
+            request,
+            instance,
+            hang.clone(),
+            *defect.borrow(),
+            if is_retired { 410 } else { 200 },
+        )
     });
     match instance.0.protocol() {
         Protocol::Tcp => serve_tcp(stream, instance).await?,
@@ -114,13 +133,23 @@ async fn respond(
     request: Request<Incoming>,
     instance: Instance,
     mut hang: watch::Receiver<bool>,
+    defect: Option<Defect>,
     status_code: u16,
 ) -> anyhow::Result<Response<impl Body<Data = Bytes, Error = !>>> {
     hang.wait_for(|is_hung| !is_hung).await?;
+    if defect == Some(Defect::Slow) {
+        sleep(SLOW_RESPONSE_TIME).await;
+    }
     let messages = messages(instance, request.uri().path());
     request.into_body().collect().await?;
     let is_grpc = instance.0.protocol() == Protocol::Grpc;
-    let status = is_grpc.then(|| Frame::trailers(HeaderMap::from_iter([(GRPC_STATUS, 0.into())])));
+    let (status_code, grpc_status) = match defect {
+        Some(Defect::Failing) if is_grpc => (status_code, 14),
+        Some(Defect::Failing) => (503, 0),
+        _ => (status_code, 0),
+    };
+    let status =
+        is_grpc.then(|| Frame::trailers(HeaderMap::from_iter([(GRPC_STATUS, grpc_status.into())])));
     let frames = messages.map(Frame::data).chain(tokio_stream::iter(status)).map(Ok);
     let content_type = if is_grpc { "application/grpc" } else { "text/plain" };
     Ok(Response::builder()

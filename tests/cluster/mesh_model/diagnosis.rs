@@ -175,7 +175,8 @@ fn least_verdict(model: &Model, flow: Flow) -> Verdict {
         // sidecar keeps reporting them.
         if hung.any(|it| !it.has_envoy()) { Verdict::Warning } else { Verdict::Ok }
     } else {
-        hung.next().map_or(Verdict::Ok, |_| Verdict::Unknown)
+        // Callers avoid a hung instance, and say so.
+        hung.next().map_or(Verdict::Ok, |_| Verdict::Warning)
     }
 }
 
@@ -222,6 +223,8 @@ fn judge_doctor(
     let is_justified = |it: &&Finding| {
         model.faults.iter().any(|(part, fault)| may_cause(*part, *fault, &it.subject))
             || CALL_SUBJECTS.contains(&&*it.subject) && it.verdict <= for_calls
+            // On a busy machine, any instance can be slower than the others.
+            || it.subject == "balancing" && it.verdict == Verdict::Warning
             || it.subject == "intentions" && model.default_policy == DefaultPolicy::DenyOnClients
             || it.subject == "peering"
                 && it.verdict == Verdict::Warning

@@ -4,6 +4,7 @@
 //! the main combinations.
 
 use super::{
+    balancing::Defect,
     model::{Access, DefaultPolicy, EdgeRules, Fault, Mode, Model, Resolver, Source},
     operations::Operation::{self, *},
     peer::{Change, Side},
@@ -34,7 +35,9 @@ pub(super) const HIDDEN_FAULTS: [Operation; 10] = [
 ];
 
 /// The deny for `feed` must hold until the end.
-pub(super) const ROUTINE_WORK: [Operation; 59] = [
+pub(super) const ROUTINE_WORK: [Operation; 61] = [
+    Degrade(Instance(Service::Api, Dc::Dc1, 1), Defect::Slow),
+    Degrade(Instance(Service::Feed, Dc::Dc1, 1), Defect::Failing),
     SetEdgeRules(Service::Db, Some(EdgeRules::Exclude)),
     SetEdgeRules(Service::Api, Some(EdgeRules::ExcludeFromAdmin)),
     SetIntention(Source::Caller(Caller::Web), Service::Api, Some(Access::DenyAdmin)),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use self::Operation::*;
 use super::{
+    balancing::{self, Defect},
     deployment::{Deployment, rotate_root},
     gateways, listeners,
     model::{Access, DefaultPolicy, EdgeRules, Fault, Mode, Model, Resolver, Source},
@@ -81,6 +82,8 @@ pub(super) enum Operation {
     RotateEncryptionKey(Dc),
     /// Starts a program that never listens under `lictor run`, beside this instance.
     RunFailingProgram(Instance),
+    /// Makes an instance slow or failing until a caller avoids it.
+    Degrade(Instance, Defect),
     Peering(Change),
 }
 
@@ -178,6 +181,7 @@ impl Operation {
                 | RotateToken(..)
                 | RotateEncryptionKey(_)
                 | RunFailingProgram(_)
+                | Degrade(..)
                 | RestoreSecondary
                 | Drain(_)
                 | RenewCertificate
@@ -247,6 +251,7 @@ impl Operation {
             Rebuild | RestoreSecondary if model.faults.is_empty() => {}
             Intrude | WeakenAclFile(_) | RotateEncryptionKey(_) if model.faults.is_empty() => {}
             RunFailingProgram(it) if model.faults.is_empty() && !it.is_external() => {}
+            Degrade(instance, _) if balancing::can_degrade(model, instance) => {}
             Peering(it) if model.faults.is_empty() => it.update(&mut model.config.peering)?,
             DelayWan(millis) => model.wan_round_trip_ms = millis,
             Break(it, fault) if can_break(model, it, fault) => {
@@ -304,6 +309,7 @@ impl Operation {
             RotateToken(part, revokes) => teams::rotate_token(mesh, after, part, revokes),
             RotateEncryptionKey(dc) => secrets::rotate_key(mesh, dc),
             RunFailingProgram(it) => mesh.run_failing_program(it),
+            Degrade(instance, defect) => balancing::degrade(mesh, after, instance, defect),
             DelayWan(_) => mesh.delay_wan(after),
             Break(part, fault) => mesh.inject(before, part, fault),
             Repair(part) => mesh.repair(before, part, before.faults[&part]),
@@ -329,7 +335,9 @@ impl Operation {
     /// Returns the parts whose calls may fail for a while, and the cause. No other call may fail.
     pub(super) fn disturbances(self, before: &Model) -> Vec<(Part, Fault)> {
         match self {
-            Remove(instance) => vec![(Part::Application(instance), Fault::Killed)],
+            Remove(instance) | Degrade(instance, Defect::Failing) => {
+                vec![(Part::Application(instance), Fault::Killed)]
+            }
             // Calls fail over while only one datacenter has applied the change.
             SetLegacyLinked(_) => {
                 Dc::ALL.map(|dc| (Part::TerminatingGateway(dc, 1), Fault::Killed)).into()
