@@ -52,6 +52,11 @@ async def answer_tcp(reader: asyncio.StreamReader, writer: asyncio.StreamWriter)
     writer.write(CORPUS[:response_size])
 
 
+async def answer_unavailable(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    await read_message(reader)
+    writer.write(Message("HTTP/1.1 503 Service Unavailable", {}, b"").encode())
+
+
 async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with contextlib.closing(writer), contextlib.suppress(OSError):
         while data := await reader.read(1 << 16):

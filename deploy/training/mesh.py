@@ -1,6 +1,7 @@
 """The services, config entries, sidecars and gateways of the mesh.
 
 web, mobile, gateway -> api (HTTP/1.1; two subsets)
+web, mobile          -> search (HTTP/1.1; one of three instances fails)
 web, mobile          -> orders -> inventory -> api (HTTP/2)
 web, mobile          -> payments -> ledger -> api (gRPC)
 web, mobile          -> edge -> gateway (HTTP/2)
@@ -14,13 +15,13 @@ import socket
 import ssl
 from functools import partial
 
-from applications import HttpApplication, answer_tcp, listen, relay
+from applications import HttpApplication, answer_tcp, answer_unavailable, listen, relay
 from cluster import CLIENT, SERVERS, Cluster
 from http1 import LOOPBACK, Message
 from load import Client, Endpoint, eventually, expect
 
 CALLERS = {"web": 2, "mobile": 1}  # worker threads
-UPSTREAMS = ["api", "orders", "payments", "edge", "db", "offline"]
+UPSTREAMS = ["api", "orders", "payments", "edge", "db", "offline", "search"]
 CHAINS = {"orders": "inventory", "inventory": "api", "payments": "ledger", "ledger": "api"}
 PROTOCOLS = {
     "db": "tcp",
@@ -95,7 +96,7 @@ class Mesh:
         sources: list[object] = [{"Name": name, "Permissions": PERMISSIONS} for name in (*CALLERS, "inventory")]
         sources += [{"Name": name, "Action": "allow"} for name in ("ledger", "gateway")]
         await write("service-intentions", "api", Sources=sources)
-        for name in (*CHAINS, "edge", "offline"):
+        for name in (*CHAINS, "edge", "offline", "search"):
             await write("service-intentions", name, Sources=[{"Name": "*", "Action": "allow"}])
         await write("service-intentions", "db", Sources=[{"Name": "web", "Action": "allow"}])
 
@@ -110,6 +111,8 @@ class Mesh:
             check = {"HTTP": f"http://{LOOPBACK}:{http_port}/health", "Interval": "1s", "Timeout": "60s"}
             fields = {"Meta": {"version": version}, "Check": check | {"Status": "passing"}}
             await self.start_service(client, f"api-{number}", http_port, {}, 1 + number % 2, fields)
+        for number, port in enumerate([http_port, http_port, await listen(answer_unavailable)]):
+            await self.start_service(client, f"search-{number}", port, {}, 1)
         await self.start_service(client, "db", await listen(answer_tcp), {}, 2)
         await self.start_service(client, "offline", self.offline.getsockname()[1], {}, 1)
         for number, (name, upstream) in enumerate(reversed(CHAINS.items())):

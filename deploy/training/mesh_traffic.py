@@ -109,6 +109,13 @@ class MeshTraffic:
             f"{service}: {request.line}", (response.status, response.headers.get("x-lictor-reason")), (status, reason)
         )
 
+    async def search(self, client: Client) -> None:
+        request = Message("GET /v1/search HTTP/1.1", request_headers(client, "search"))
+        response = await client.send(self.upstream(client, "search"), request)
+        # The failing instance still gets trial requests.
+        expect("search: status", response.status in (200, 503), True)
+        expect("search: reason", response.headers.get("x-lictor-reason"), None)
+
     async def malformed(self, client: Client) -> None:
         reader, writer = await self.upstream(client, "api").connect()
         with contextlib.closing(writer):
@@ -168,7 +175,7 @@ class MeshTraffic:
     async def await_routes(self) -> None:
         """Waits until all paths work, because a ready sidecar may not know all endpoints yet."""
         operations: list[Operation] = [partial(self.rest, "api"), partial(self.rest, "orders"), self.grpc, self.gateway]
-        operations += [self.gateway_http2, partial(self.tcp, 1), partial(self.native, 1)]
+        operations += [self.search, self.gateway_http2, partial(self.tcp, 1), partial(self.native, 1)]
         operations += [partial(self.outcome, "offline", "/v1", 503, "dial_failed")]
         with Client("routes") as client:
             for operation in operations * 8:
@@ -184,6 +191,7 @@ class MeshTraffic:
             partial(self.outcome, "api", "/slow", 504, "request_timeout"): 40,
             partial(self.outcome, "offline", "/v1", 503, "dial_failed"): 60,
             partial(self.abort, "api"): 40,
+            self.search: 2000,
             self.malformed: 60,
         }
         http2: dict[Operation, int] = {

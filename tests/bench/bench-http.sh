@@ -77,11 +77,11 @@ http_start_nghttpd() { # OPTION...
 
 http_binaries() { if [ "$1" = before ]; then echo "$BEFORE"; else echo "$BIN"; fi; } # PAIR
 
-http_start_empty_agent() { # PAIR
+http_start_empty_agent() { # PAIR [AGENT-OPTION...]
   local agent_port=${HTTP_AGENT_PORT[$1]}
   spawn "$(http_binaries "$1")/lictor" agent -dev -bind 127.0.0.1 -log-level error \
     -http-port "$agent_port" -server-port $((agent_port + 1)) -serf-lan-port $((agent_port + 2)) \
-    -dns-port -1 -grpc-port -1 -grpc-tls-port -1 -serf-wan-port -1
+    -dns-port -1 -grpc-port -1 -grpc-tls-port -1 -serf-wan-port -1 "${@:2}"
   wait_for curl -sf "127.0.0.1:$agent_port/v1/agent/ready"
 }
 
