@@ -19,7 +19,12 @@ from dataclasses import dataclass, field
 from enum import Enum
 from functools import partial
 
-from balance_proxies import Service, configure_envoy, configure_haproxy, configure_lictor
+from balance_proxies import (
+    Service,
+    configure_envoy,
+    configure_haproxy,
+    configure_lictor,
+)
 from http_config import LOOPBACK, Agent
 
 BALANCERS = ("lictor", "Envoy", "HAProxy")

@@ -248,7 +248,7 @@ impl ClusterHandle {
         self.state.failures.record_failure(Side::Outbound, &active.service, peer, &outcome);
     }
 
-    /// Records an HTTP response for load balancing and the passive health check, which may eject the instance.
+    /// Records an HTTP response for load balancing and the passive health check.
     pub(crate) fn record_response(&self, attempt: &mut Attempt, reply: Reply) {
         let pause = self.current.borrow().as_ref().and_then(|cluster| {
             cluster.record_response(attempt, reply, Instant::now(), &mut rand::rng())

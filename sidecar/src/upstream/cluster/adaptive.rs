@@ -19,7 +19,7 @@ use rand::{Rng, RngExt as _};
 
 use super::{
     Attempt, AvoidedInstance, Cluster, Instance, TrialResult,
-    comparison::Others,
+    comparison::{Comparison, Others},
     group::{Group, PickContext},
     responses::Review,
     samples::Sample,
@@ -148,10 +148,12 @@ impl<'a, R: Rng> AdaptivePick<'a, R> {
     fn review(&mut self, group: &Group, instance: &Arc<Instance>, review: &Review) -> bool {
         let (cluster, now) = (self.cluster, self.context.now);
         if cluster.target.server_error_ejection.is_off() {
+            // The instance may have been avoided before this setting was written.
+            instance.track_responses(now).conclude(review, Comparison::ALIKE, now);
             return false;
         }
-        let result =
-            cluster.others(group, instance, now, self.rng).compare(&review.samples, review.bad);
+        let others = cluster.others(group, instance, now, self.rng);
+        let result = others.compare(&review.samples, review.bad);
         let mut responses = instance.track_responses(now);
         if responses.conclude(review, result, now) {
             let instance = Arc::clone(instance);

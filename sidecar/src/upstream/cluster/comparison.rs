@@ -40,6 +40,11 @@ pub(super) struct Comparison {
     pub(super) evidence: f64,
 }
 
+impl Comparison {
+    /// The result if no other instance is better.
+    pub(super) const ALIKE: Self = Self { usual_share: 1.0, evidence: 0.0 };
+}
+
 impl Others {
     pub(super) fn compare(mut self, own: &Samples, bad: Sample) -> Comparison {
         let is_as_bad = |sample: &Sample| *sample >= bad.percent(OTHERS_PERCENT);
@@ -52,7 +57,7 @@ impl Others {
         };
         let is_promising = self.has_unknown && (bad == Sample::FAILURE || was_better());
         if self.samples.is_empty() && !is_promising {
-            return Comparison { usual_share: 1.0, evidence: 0.0 };
+            return Comparison::ALIKE;
         }
         // The numbers of bad samples and of all samples, up to each age.
         let (mut counts, mut total) = (Vec::<(u32, u32)>::new(), (0, 0));

@@ -71,7 +71,7 @@ pub(crate) struct Attempt {
     is_waiting: bool,
 }
 
-/// An instance whose problem has outlasted several trials.
+/// An instance whose problem has outlasted a trial request.
 #[derive(Debug)]
 pub(crate) struct AvoidedInstance {
     pub(crate) instance: Arc<Instance>,

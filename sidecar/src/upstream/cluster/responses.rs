@@ -18,7 +18,7 @@ use super::{
 
 /// A request whose caller leaves sooner says nothing about the instance.
 const MIN_ABANDONED_TIME: Duration = Duration::from_millis(10);
-/// Neither does a slower response, if the instance has responded to a later request meanwhile.
+/// A response after this time is a long poll, if the instance has answered a later request first.
 const MIN_LONG_POLL_TIME: Duration = Duration::from_secs(5);
 /// The samples of an instance that has not responded for this time are outdated.
 const MAX_SAMPLE_AGE: Duration = Duration::from_secs(60);
@@ -151,7 +151,8 @@ impl Responses {
         // The pause before a trial says nothing about the rate.
         if self.avoidance.is_none() {
             let weight = u32::try_from(number.clamp(1, 16)).unwrap_or(1);
-            self.interval = (self.interval * (weight - 1) + now.duration_since(at)) / weight;
+            let gap = now.duration_since(at).min(MAX_PAUSE);
+            self.interval = (self.interval * (weight - 1) + gap) / weight;
         }
         self.waiting += 1;
         self.unanswered.extend((self.unanswered.len() < MAX_UNANSWERED).then_some(now));
@@ -276,8 +277,8 @@ impl Responses {
         Some(Review { samples, bad, is_overdue, is_of_trial })
     }
 
-    /// Starts, continues or ends the avoidance. Returns whether several trials have now shown that
-    /// the problem lasts.
+    /// Starts, continues or ends the avoidance. Returns whether a trial has now shown that the
+    /// problem lasts.
     pub(super) fn conclude(&mut self, review: &Review, result: Comparison, now: Instant) -> bool {
         let Some(avoidance) = &mut self.avoidance else {
             let by_rate = FALSE_ALARM_INTERVAL.div_duration_f64(self.interval);

@@ -161,6 +161,7 @@ fn failover_target_and_written_zero_keep_a_bad_instance() {
     ];
     for change in changes {
         let mut mesh = Simulation::new(1, &FIVE, 40.0, 0).warmed();
+        mesh.run(2, with_defect(1, FAILED));
         mesh.change_target(change);
         assert!(mesh.run(30, with_defect(1, FAILED)).share(1) > 0.18);
     }
