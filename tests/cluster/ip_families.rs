@@ -77,7 +77,10 @@ fn wait_for_check(server: &Machine, service: &str, status: &str, output: &str) {
 fn start_client(network: &Network, server: &Host, number: u8) -> Host {
     let mut machine = network.machine(&format!("client{number}"), Ipv4Addr::new(10, 0, 0, number));
     if network.family() == Family::Ipv6 {
-        let config = json!({"addresses": {"dns": "::"}, "ports": {"grpc": 8502}});
+        // A check can fail before its proxy listens. The catalog must get the later output at once.
+        let config = json!({
+            "addresses": {"dns": "::"}, "ports": {"grpc": 8502}, "check_update_interval": "0s",
+        });
         machine.write_config("listeners.json", &config);
         // The agent must not consider a deprecated address.
         machine.stdout(&format!("ip address add fd01::{number} dev eth0 nodad preferred_lft 0"));
